@@ -8,5 +8,5 @@
 - `effect_comparison` finds the writes that one send under faults has lost or repeated.
 - `serializability` compares the `totals` of a race, a retry or a redelivery with those of serial runs.
 - `repairs` finds the differences that the later steps of a flow correct.
-- `stale_reads` finds the reads on which a race has relied.
+- `stale_reads` finds the reads on which a race has relied, and `conflicts` the calls by which a pair has collided.
 """

@@ -7,7 +7,7 @@ import re
 from collections.abc import Sequence
 from typing import Final, NamedTuple
 
-from raftchaos.proxy.results.calls import Call, WriteOperation
+from raftchaos.proxy.results.calls import Call, ValueKind, WriteOperation
 from raftchaos.scan.history.effects import count_calls
 from raftchaos.scan.history.essential_writes import essential_writes
 from raftchaos.scan.history.serializability.comparison import CopyComparison
@@ -42,6 +42,23 @@ class StaleRead(NamedTuple):
 def reads_total(read: Call) -> bool:
     """Return whether an SQL query counts or adds up rows, so that it allows for more than one."""
     return _TOTAL_FUNCTION.search(read.statement) is not None
+
+
+def total_behind(write: Call, reads: Sequence[Call]) -> Call | None:
+    """Return the read from which an update has recounted a number of its row, or None if it is no recount.
+
+    That is the last total of the rows that refer to the updated one, unless that row itself was loaded afterward.
+    """
+    sets_number = any(value.kind is ValueKind.NUMBER for change in write.changes for value in change.assignments)
+    if not (sets_number and write.updated_columns):
+        return None
+    row_values = {test.digest for test in write.conditions if test.digest}
+    for read in reversed(reads):
+        if resource_of(read) == resource_of(write) and not reads_total(read) and may_select_row(read, write):
+            return None
+        if reads_total(read) and any(test.digest in row_values for test in read.conditions):
+            return read
+    return None
 
 
 def find_stale_reads(comparison: CopyComparison) -> list[StaleRead]:

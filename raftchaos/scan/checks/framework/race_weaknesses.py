@@ -27,11 +27,12 @@ from raftchaos.scan.checks.framework.repetition_check import (
     weakness_of_uneven_work,
 )
 from raftchaos.scan.history.classifier import table_of, words_of
+from raftchaos.scan.history.conflicts import conflicting_calls, failed_writes
 from raftchaos.scan.history.serializability.anomalies import Anomaly, AnomalyKind, Aspect, certain
 from raftchaos.scan.history.serializability.baselines import route_of
 from raftchaos.scan.history.serializability.comparison import CopyComparison, PairComparison
 from raftchaos.scan.history.serializability.runs import Run
-from raftchaos.scan.history.stale_reads import StaleRead, find_stale_reads, reads_total, statement_of
+from raftchaos.scan.history.stale_reads import StaleRead, find_stale_reads, reads_total, statement_of, total_behind
 from raftchaos.scan.history.writes import resource_of
 from raftchaos.scan.model import harms
 from raftchaos.scan.model.harms import Severity
@@ -80,8 +81,14 @@ def weakness_of_copies(comparison: CopyComparison, rejected: Call | None, lost_e
     evidence = weakness.evidence
     assert isinstance(evidence, Anomalies)
     stale, is_shown = _stale_read_of(weakness, checks if conflicts else stale_reads)
+    read = stale.read if stale is not None and is_shown else None
+    total = None
+    if weakness.call is not None:
+        earlier_reads = [each.read for each in stale_reads if each.read.id < weakness.call.id]
+        total = total_behind(weakness.call, earlier_reads)
     evidence = structs.replace(
         evidence,
+        is_recount=total is not None,
         rejected_call=None if rejected is None else rejected.name,
         is_lost_edit=lost_edit is not None,
         stale_operation=None if stale is None or stale.write.change is None else stale.write.change.operation,
@@ -91,7 +98,7 @@ def weakness_of_copies(comparison: CopyComparison, rejected: Call | None, lost_e
         weakness,
         cause=f"{weakness.cause}:{_name_of_damage(evidence)}",
         evidence=evidence,
-        read=stale.read if stale is not None and is_shown else None,
+        read=total or read,
         damage=_damage_of_copies(weakness, evidence, stale, profile),
     )
 
@@ -193,26 +200,28 @@ def weakness_of_pair(comparison: PairComparison, rejected: Call | None, knowledg
     damaged_tables = {anomaly.quantity.name for anomaly in anomalies[:1]}
     totals = [read for read in (*held_reads, *other_reads) if reads_total(read)]
     first_read = next(iter(held_reads), race.history.affected_calls[0])
+    damaging_writes = [write for anomaly in anomalies for write in race.effect.writes.get(anomaly.quantity, ())]
+    if not anomalies:
+        damaging_writes = failed_writes(race, rejected)
+    held_calls = conflicting_calls(race, 0, damaging_writes, held_reads)
+    other_calls = conflicting_calls(race, 1, damaging_writes, other_reads)
     evidence = structs.replace(
         evidence_of(comparison, anomalies),
+        is_recount=bool(anomalies) and held_calls.is_recount,
         pair=(held.name, other.name),
         database=first_read.proxy,
         protocol=first_read.protocol,
         is_stale_total=any(damaged_tables.intersection(read.tables_read) for read in totals),
         rejected_call=None if rejected is None else rejected.name,
     )
-    damaging_writes = [write for anomaly in anomalies for write in race.effect.writes.get(anomaly.quantity, ())]
-    if rejected is not None:
-        damaging_writes += [call for call in race.calls if call_key(call) == call_key(rejected)]
-    call, read = _calls_to_show(race, 0, damaging_writes, held_reads)
     damage = _damage_of_pair(comparison, anomalies, rejected, knowledge)
     return Weakness(
         severity=severity,
         evidence=evidence,
         cause=f"{_name_of_pair(comparison)}:{damage.tables[0].replace(':', ' ') if anomalies else 'server_error'}",
-        call=call,
-        read=read,
-        partner=Partner(held.name, other.name, *_calls_to_show(race, 1, damaging_writes, other_reads)),
+        call=held_calls.call,
+        read=held_calls.read,
+        partner=Partner(held.name, other.name, other_calls.call, other_calls.read),
         damage=damage,
         rows=comparison.row_evidence(anomalies),
     )
@@ -286,38 +295,3 @@ def _writes_of_both(race: Run, knowledge: Knowledge) -> list[Call]:
     other_statements = {(statement_of(write), write.updated_columns) for write in race.writes_of(1)}
     shared = [write for write in race.writes_of(0) if (statement_of(write), write.updated_columns) in other_statements]
     return writes_of_data(shared, race.profiles[0], knowledge)
-
-
-def _calls_to_show(
-    race: Run, sender: int, damaging_writes: Sequence[Call], reads: Sequence[Call]
-) -> tuple[Call | None, Call | None]:
-    """Return a request's write that does the damage, and the read on which it relies.
-
-    Both are calls of a clean run, since only those have lines. If that has no such write, the read takes its place.
-
-    Args:
-        damaging_writes: Those of both requests in the race, the most telling first.
-        reads: Those of the request that the other one may make stale.
-    """
-    calls = race.calls_of(sender)
-    write = next((write for write in damaging_writes if write in calls), None)
-    statements = set(map(statement_of, reads))
-    stale = [call for call in calls if statement_of(call) in statements and (write is None or call.id < write.id)]
-    # An update relies on the read that has loaded its row. Any other write relies on the last check.
-    read = stale[-1] if stale else None
-    change = damaging_writes[0].change if damaging_writes else None
-    if change is not None and change.updated_columns:
-        of_table = [call for call in stale if table_of(call) == change.table]
-        read = next((call for call in of_table if not _is_narrowed_down(call, of_table)), read)
-    if write is None and read is not None:
-        write = next((later for later in race.writes_of(sender) if later.id > read.id), None)
-
-    usual_calls = {statement_of(call): call for call in reversed(race.profiles[sender].calls_until_response)}
-    usual_write = None if write is None else usual_calls.get(statement_of(write))
-    usual_read = None if read is None else usual_calls.get(statement_of(read))
-    return (usual_read, None) if usual_write is None else (usual_write, usual_read)
-
-
-def _is_narrowed_down(read: Call, reads: Sequence[Call]) -> bool:
-    """Return whether another read has all conditions of this one and more, and so selects a subset of its rows."""
-    return any(set(read.conditions) < set(other.conditions) for other in reads)

@@ -67,6 +67,10 @@ _PARENT_LOCK_FIX: Final = (
     "belong to, as with `SELECT ... FOR UPDATE`, then read the total, and keep the lock until the writes are "
     "committed. Do so in every request that adds such a row."
 )
+_RECOUNT_FIX: Final = (
+    "The number is recounted from other rows. First lock the row that stores it, as with `SELECT ... FOR UPDATE`, then "
+    "count, and keep the lock until the writes are committed. Do so in every request that changes it."
+)
 _OUTSIDE_CALL_FIX: Final = f"{IDEMPOTENCY_KEY_FIX} Or hold a lock in the database from the check to the write."
 _BOTH_LOCK_FIX: Final = (
     "Let both requests lock the row that they share when they read it, as with `SELECT ... FOR UPDATE`, and keep the "
@@ -134,6 +138,9 @@ def describe(finding: Finding, dependency: Dependency) -> Description:
         meeting = _describe_simultaneous_requests(evidence, held, other)
     first, second = map(describe_outcome, evidence.outcomes)
     fix, problem = _fix_for_copies(evidence, dependency) if evidence.pair is None else _fix_for_pair(evidence)
+    if evidence.is_recount and traits_of(evidence.protocol or dependency.protocol).is_sql:
+        fix = _RECOUNT_FIX
+        problem = Problem.ROW_LOCK
     damaged_dependency = evidence.anomalies[0].quantity.dependency if evidence.anomalies else None
     return Description(
         title=title,

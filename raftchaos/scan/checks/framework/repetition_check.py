@@ -78,6 +78,8 @@ class Anomalies(Evidence, frozen=True, kw_only=True, tag="anomalies"):
     """The operation that a race's request performs on the table which both copies read before either changed it."""
     is_stale_total: bool = False
     """Whether the stale read, or one on which a request of a pair has relied, counts or adds up the table's rows."""
+    is_recount: bool = False
+    """Whether the request computes the damaged number from a total of other rows."""
     rejected_call: Text | None = None
     """The write or the commit that a database has rejected in a race."""
     is_lost_edit: bool = False

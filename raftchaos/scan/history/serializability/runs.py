@@ -151,9 +151,19 @@ class Run:
                 may_see_change = not changed_tables.isdisjoint(read.tables_read)
             else:  # The reads of Redis do not show their keys.
                 may_see_change = read.proxy == write.proxy
-            if may_see_change and self._read_at(read) >= self.history.hold.released_at:
+            if may_see_change and self._may_follow_first_change(read):
                 return True
         return False
+
+    def _may_follow_first_change(self, read: Call) -> bool:
+        """Return whether a read may be later than the release or, if both were sent at once, than the first write."""
+        assert self.history.hold is not None, "the run is a race"
+        if not self.history.is_simultaneous:
+            return self._read_at(read) >= self.history.hold.released_at
+        first_write = min(self.effect.all_writes, key=lambda write: write.id)
+        if read.connection == first_write.connection:  # A server executes the calls of one connection in order.
+            return read.id > first_write.id
+        return self._read_at(read) >= first_write.started_at
 
     def _read_at(self, read: Call) -> float:
         """Return the latest time whose data a read may have seen.

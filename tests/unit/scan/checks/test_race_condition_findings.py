@@ -1,6 +1,7 @@
 """What the finding of a race says: its title, its stale read and its advice, and which findings it absorbs."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -22,7 +23,9 @@ from raftchaos.proxy.results.calls import (
 )
 from raftchaos.scan.checks import race_condition
 from raftchaos.scan.checks.framework.check import Judgment, Weakness
+from raftchaos.scan.checks.framework.races import SHARED_CONNECTION
 from raftchaos.scan.history.classifier import Classifier
+from raftchaos.scan.history.requests import Blocked, Hold, SecondCopy
 from raftchaos.scan.model.accepted_entries import AcceptedEntry
 from raftchaos.scan.model.harms import Severity
 from raftchaos.scan.model.profiles import Background
@@ -35,7 +38,7 @@ from raftchaos.scan.wording.accepted import with_findings
 from raftchaos.scan.wording.summary import build_scan_report
 from tests.support.repeated_requests import ORDER, READ, SHIPMENT, Service, charge, write
 from tests.support.scan_findings import confirmed_findings
-from tests.support.scan_traces import call, profile
+from tests.support.scan_traces import call, in_sequence, profile
 
 ADDRESS = write("INSERT addresses")
 CLOSE = write("UPDATE carts", state="ordered")
@@ -272,6 +275,53 @@ def where(statement: Call, **values: str) -> Call:
 def test_the_read_that_most_surely_has_the_written_row_is_shown(reads: list[Call], index: int | None) -> None:
     weakness = race_at([*reads, ORDER, where(CLOSE, id="7", shop="a", age="")], ORDER, reads)
     assert (weakness.read and weakness.read.id) == index
+
+
+@pytest.mark.parametrize(
+    ("order", "shown"),
+    [("row total last", "total"), ("total last", "total"), ("total row", "row"), ("row foreign last", "row")],
+)
+def test_a_recount_shows_its_total_and_gets_a_lock(order: str, shown: str) -> None:
+    items = call("postgresql", "SELECT items")
+    total = structs.replace(items, statement="SELECT sum(price) FROM items WHERE cart = ?")
+    reads = {
+        "row": where(READ, id="7"),
+        "total": where(total, cart="7"),
+        "foreign": where(total, shop="2"),
+        "last": where(items, cart="7"),
+    }
+    calls = [reads[name] for name in order.split()]
+    first, second = (where(write("UPDATE carts", price=price), id="7") for price in (4, 3))
+    writes = [first, write("DELETE items")]
+    service = Service([*calls, *writes], [*calls, second, writes[1]])
+
+    weakness = service.race(first, [*calls, *writes], (200, 200), writes[1:], calls)
+
+    assert weakness.read.id == order.split().index(shown)
+    assert ("recounted" in findings_of(weakness)[0].description.fix) is (shown == "total")
+
+
+@pytest.mark.parametrize("second_connection", [1, 2])
+@pytest.mark.parametrize("is_stale", [True, False])
+def test_copies_that_are_sent_at_once_lose_an_update_only_if_both_read_before_either_writes(
+    second_connection: int, is_stale: bool
+) -> None:
+    updates = [structs.replace(where(write("UPDATE carts", price=price)), connection=1) for price in range(4)]
+    first = updates[0]
+    read = structs.replace(READ, tables_read=("carts",), connection=1)
+    second_read = structs.replace(read, connection=second_connection)
+    marked = structs.replace(first, fault_ids=("simultaneous",))
+    trace = in_sequence([read, second_read, marked, first] if is_stale else [read, marked, second_read, first])
+    service = Service([read, first], [read, updates[1]])
+    service.baseline.runs[1] = Service([read, updates[2]], [read, updates[3]]).baseline.runs[0]
+    history = service.race_history(first, [first])
+    copies = (history.copies[0],) * 2
+    hold = Hold(0.0, SecondCopy.SIMULTANEOUS, Blocked.CONNECTION)
+
+    judgment = service.judge(race_condition.CHECK, replace(history, calls=trace, trace=trace, copies=copies, hold=hold))
+
+    assert (isinstance(judgment, Weakness) and judgment.read.name == READ.name) is is_stale
+    assert is_stale or judgment is SHARED_CONNECTION
 
 
 def test_a_prefetch_of_another_table_is_not_taken_for_the_check() -> None:

@@ -66,6 +66,39 @@ def test_an_update_relies_on_the_read_of_its_row_rather_than_on_an_earlier_list(
     assert [condition.column for condition in weakness.read.conditions] == ["event", "code"]
 
 
+@pytest.mark.parametrize("is_own_row_last", [True, False])
+def test_a_server_error_shows_the_write_that_has_missed_its_row_and_not_a_later_tracker(is_own_row_last: bool) -> None:
+    online = "SELECT * FROM visitors WHERE id = 1"
+    tracker = f"{online}; UPDATE visitors SET clicks = clicks + 1 WHERE id = 1"
+    other_ticket = "SELECT * FROM tickets WHERE id = {run1}"
+    deletion = f"{READ}; DELETE FROM labels WHERE ticket = {{run}}; DELETE FROM tickets WHERE id = {{run}}; {tracker}"
+    reads = f"{other_ticket}; {READ}" if is_own_row_last else f"{READ}; {other_ticket}"
+    pair = TwoRequests(
+        (f"{reads}; BEGIN; {TITLE}; COMMIT; {tracker}", deletion), (deletion, f"{reads}; {tracker} -> 404")
+    )
+
+    weakness = pair.race(f"{reads}; BEGIN; | {TITLE} -- no row; ROLLBACK; {tracker} -> 500", deletion)
+
+    calls = (weakness.read, weakness.call, weakness.partner.read, weakness.partner.call)
+    assert [call.name for call in calls] == ["SELECT tickets", "UPDATE tickets", "SELECT tickets", "DELETE tickets"]
+    assert weakness.read.conditions == weakness.call.conditions
+
+
+def test_a_recount_relies_on_its_total_rather_than_on_the_last_read() -> None:
+    def recount(total: int, mark: str = "") -> str:
+        return (
+            "SELECT * FROM events WHERE id = 7; SELECT sum(seats) FROM tickets WHERE event = 7; "
+            "SELECT * FROM tickets WHERE event = 7 ORDER BY id; "
+            f"{mark} UPDATE events SET seats = {total} WHERE id = 7; DELETE FROM tickets WHERE owner = {{user}}"
+        )
+
+    weakness = TwoRequests((recount(4), recount(3))).race(recount(4, "|"), recount(4))
+
+    assert weakness.call.name == "UPDATE events"
+    assert "sum(seats)" in weakness.read.statement
+    assert weakness.evidence.is_recount
+
+
 def test_the_cause_is_the_same_whichever_request_is_held() -> None:
     pair = approval_and_payment()
     weakness = pair.race(f"{READ}; | {PAY}", f"{READ}; {UNPAID}", first=LATER)
