@@ -88,7 +88,7 @@ class WarningTracker:
         }
         alerting = {key: insight for key, insight in by_key.items() if insight.is_alerting}
         changes = WarningChanges([], {})
-        has_host_insights = any(insight.objective is None for insight in by_key.values())
+        is_host_analyzed = any(insight.objective is None and not insight.is_alerting for insight in by_key.values())
         own_warnings = self._own_warnings(state)
         for key, known in own_warnings.items():
             if key in alerting:
@@ -97,7 +97,7 @@ class WarningTracker:
             report = known.report
             # An endpoint has an insight only while it has a warning.
             is_endpoint = report.objective is None and endpoint_of(report.metric) is not None
-            is_resolved = key in by_key or (is_endpoint and has_host_insights)
+            is_resolved = key in by_key or (is_endpoint and is_host_analyzed)
             is_superseded = report.objective is not None and (is_resolved or report.objective in analyzed_objectives)
             if cause := self._end_cause(known, boot_time, is_resolved=is_resolved):
                 changes.ended[key] = cause

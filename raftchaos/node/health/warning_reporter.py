@@ -19,6 +19,8 @@ from raftchaos.node.health.warning_changes import WarningChanges, WarningTracker
 
 CHECK_SECONDS: Final = 5.0
 """The shortest time between two checks, and so between two log entries of one node."""
+_FRESH_SECONDS: Final = 300.0
+"""While the analyst is stuck or restoring, only its warnings of at most this age count."""
 
 log = logging.getLogger(__name__)
 
@@ -72,7 +74,10 @@ class WarningReporter:
         return {analysis.name for analysis in analyses if not awaits_analysis(analysis.summary(self._peer.name))}
 
     def _insights(self) -> list[Insight]:
-        if self._analyst.is_down:
-            return []
         of_objectives = (insight for analysis in self._analyst.objectives.values() for insight in analysis.insights)
-        return [*self._analyst.report.insights, *of_objectives]
+        insights = [*self._analyst.report.insights, *of_objectives]
+        if not self._analyst.is_down:
+            return insights
+        # On a busy host, an analyst that has found a breach may need minutes to restore its other models.
+        oldest = self._peer.clock.wall() - _FRESH_SECONDS
+        return [insight for insight in insights if insight.is_alerting and insight.made_at >= oldest]

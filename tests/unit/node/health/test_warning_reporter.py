@@ -144,6 +144,16 @@ async def test_a_warning_without_evidence_is_dropped_late_and_not_as_resolved(
     assert [notice.end_cause for notice in node.notices] == [None, EndCause.UNKNOWN]
 
 
+async def test_an_analyst_that_is_still_restoring_is_heard_while_its_warning_is_fresh(node: Node) -> None:
+    node.register("chat")
+    node.is_down = True
+    warning = node.disk(600)
+    await node.has(warning)
+    assert node.kinds == [BEGAN]
+    await node.has(warning, seconds=2 * MAX_UNKNOWN_SECONDS)
+    assert [notice.end_cause for notice in node.notices] == [None, EndCause.UNKNOWN]
+
+
 async def test_the_warning_of_an_endpoint_is_resolved_when_it_is_no_longer_listed(node: Node) -> None:
     node.register("chat")
     await node.has(replace(WARNING, metric=with_endpoint("error_ratio", "GET /cart")))
