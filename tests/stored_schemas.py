@@ -20,7 +20,7 @@ import msgspec
 from msgspec import inspect
 
 from raftchaos.analytics.analyst.protocol import Observation
-from raftchaos.analytics.recording.faults import KnownFault
+from raftchaos.analytics.recording.faults import SavedFault
 from raftchaos.analytics.recording.gauges import RecordedFileSystem
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.cluster.state.cluster_state import HaltRecord
@@ -223,9 +223,11 @@ def _undo_journal() -> dict[str, str]:
 
 def _recording() -> dict[str, str]:
     sample = ChaosAnalytics().snapshot()
+    # Earlier releases ignore this key, and it may be missing, so it is pinned as a part of its own.
+    optional = _describe_sample("recording.faultStorage", sample.pop("faultStorage"))
     steps = {"ring steps": str([ring["step"] for ring in sample["rings"]])}
-    items = describe("recording.faults[]", KnownFault) | describe("recording.fileSystems[]", RecordedFileSystem)
-    return _describe_sample("recording", sample) | items | steps
+    items = describe("recording.faults[]", SavedFault) | describe("recording.fileSystems[]", RecordedFileSystem)
+    return _describe_sample("recording", sample) | optional | items | steps
 
 
 def current_schemas() -> dict[str, Schema]:

@@ -63,7 +63,7 @@ _FIRST_ANALYSIS_SECONDS = 130.0
 """How long a peer must record metrics before it has analyzed at least one full minute of them."""
 _NO_INSIGHT_EXPLANATIONS = {
     NoInsightReason.TOO_FEW_READINGS: "the first one needs about six minutes of readings without faults",
-    NoInsightReason.NO_RECENT_READINGS: "nothing without faults was recorded in the last ten minutes",
+    NoInsightReason.NO_RECENT_READINGS: "nothing was recorded in the last ten minutes",
     NoInsightReason.READINGS_DELAYED: "no new readings have reached the analyst",
     NoInsightReason.HISTORY_CUT: "no crossing is in sight, but a long gap has left too little history to rely on that",
     NoInsightReason.FAULT_ACTIVE: "injected faults may have affected all recent readings",

@@ -221,7 +221,7 @@ class AdvancedAnalyticsEngine:
         history = self.history()
         metric = self._of_worst_proxy(metric, history)
         series = history.prepare(metric, self.clamp_start(start, end), end, step)
-        faults = [(since, until) for since, until in history.excluded if since < end]
+        faults = [(since, until) for since, until in history.excluded_from(metric) if since < end]
         return partial(decompose_metric, describe(metric), series, history.raw(metric, series), periods, faults)
 
     def forecast(

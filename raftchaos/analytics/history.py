@@ -1,12 +1,12 @@
 """Reads the series from which every decomposition, trend, forecast and insight of a recorded metric starts.
 
-The series leaves out the traffic that injected faults affected, and has the step that suits the data available. Counts
+The series leaves out the readings that injected faults can have moved, and has the step that suits the data. Counts
 are converted to a rate per minute, so that results do not depend on that step.
 """
 
 import functools
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from typing import Final
 
 import numpy as np
@@ -15,8 +15,9 @@ from raftchaos.analytics.recording.buckets import retention_seconds
 from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.recording.recovery import AffectedPeriods
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, proxy_of, unit_of
+from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, proxy_of, storage_of, unit_of
 from raftchaos.analytics.series import Series
+from raftchaos.common.schema.fault_type import ALL_STORAGE, Storage
 
 _MINUTE: Final = 60
 _MIN_SPAN_BY_STEP: Final = {
@@ -34,15 +35,23 @@ _MAX_MISSING_SHARE: Final = 0.5
 
 @dataclass(frozen=True)
 class History:
-    """A view of a recording without the `excluded` periods, which are sorted and disjoint."""
+    """A view of a recording without some periods, which are sorted and disjoint."""
 
     recording: ChaosAnalytics
     excluded: Sequence[TimeRange] = ()
+    """The periods that are left out of the traffic and of other loads."""
+    excluded_by_storage: Mapping[Storage, Sequence[TimeRange]] = field(default_factory=dict)
 
     @classmethod
     def without_faults(cls, affected_periods: AffectedPeriods) -> History:
-        """Return the view of a recording without the traffic that faults have affected so far."""
-        return cls(affected_periods.recording, affected_periods.measure())
+        """Return the view of a recording without the readings that faults can have moved so far."""
+        by_storage = {storage: affected_periods.measure(storage) for storage in ALL_STORAGE}
+        return cls(affected_periods.recording, affected_periods.measure(), by_storage)
+
+    def excluded_from(self, metric: str) -> Sequence[TimeRange]:
+        """Return the periods that are left out of a metric."""
+        storage = storage_of(metric)
+        return self.excluded if storage is None else self.excluded_by_storage.get(storage, ())
 
     def read(self, metric: str, start: float, end: float, step: int) -> Series:
         """Return the completed steps from `start` to `end`, in the unit `unit_of(metric)`.
@@ -51,7 +60,8 @@ class History:
             NotFound: The metric is unknown.
             UsageError: The range or the step is invalid.
         """
-        series = self.recording.series(metric, start, end, step, complete_steps_only=True, excluded=self.excluded)
+        excluded = self.excluded_from(metric)
+        series = self.recording.series(metric, start, end, step, complete_steps_only=True, excluded=excluded)
         series = series.between(0, self.recording.complete_until(step))
         if unit_of(metric) == PER_MINUTE:
             return Series(series.times, series.values * (_MINUTE / step), step)
@@ -59,7 +69,7 @@ class History:
 
     def raw(self, metric: str, series: Series) -> Series:
         """Return the steps of `series` as they were recorded, including the effects of faults."""
-        if not (self.excluded and len(series)):
+        if not (self.excluded_from(metric) and len(series)):
             return series
         return History(self.recording).read(metric, series.times[0], series.end, int(series.step))
 

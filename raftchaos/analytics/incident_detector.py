@@ -24,7 +24,7 @@ from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.recording.metrics import CLUSTER_EVENT_METRICS
 from raftchaos.analytics.recording.recovery import AffectedPeriods
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT, with_endpoint, with_proxy
+from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT, storage_of, with_endpoint, with_proxy
 from raftchaos.analytics.results.views import Anomaly, AnomalyType
 from raftchaos.analytics.series import Floats
 from raftchaos.common import limits
@@ -274,4 +274,5 @@ class IncidentDetector:
 
     def _record_signal(self, signal: Signal | None, service: str) -> Iterable[Anomaly]:
         if signal is not None:
-            yield from self.incidents.observe(signal, self._analytics.faults, node=self.node, service=service)
+            suspects = [fault for fault in self._analytics.faults if fault.can_move(storage_of(signal.metric))]
+            yield from self.incidents.observe(signal, suspects, node=self.node, service=service)

@@ -152,6 +152,13 @@ groups:
         annotations:
           summary: "The objective {{ $labels.objective }} is unknown: it may cross its limit without an alert."
           runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaosobjectiveunknown
+      - alert: RaftchaosForecastBlind
+        # One alert covers all series of an objective, or of a peer's proxies, since a suite blinds many at once.
+        expr: max by (job, instance, objective) (raftchaos_forecast_blind_seconds) > 1800
+        labels: {severity: warning}
+        annotations:
+          summary: "Faults have kept {{ or $labels.objective $labels.instance }} from being forecast for over 30 minutes."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaosforecastblind
       - alert: RaftchaosCellBeganToFail
         # Only the leader exports cells, so the window bridges an election. The alert ends after eight days, which
         # covers the next weekly run, because a cell that is never run again would keep it firing forever.

@@ -472,6 +472,28 @@ tests:
       - {eval_time: 11m, alertname: RaftchaosObjectiveUnknown, exp_alerts: []}
       - {eval_time: 15m, alertname: RaftchaosObjectiveUnknown, exp_alerts: []}
 
+  - name: faults blind two series of an objective and a proxy for long, and another objective briefly
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_forecast_blind_seconds{job="j", instance="a", objective="pool", series="pool-1"}', values: "0+60x40 stale"}
+      - {series: 'raftchaos_forecast_blind_seconds{job="j", instance="a", objective="pool", series="pool-2"}', values: "0+60x40 stale"}
+      - {series: 'raftchaos_forecast_blind_seconds{job="j", instance="b", series="requests"}', values: "0+60x40 stale"}
+      - {series: 'raftchaos_forecast_blind_seconds{job="j", instance="a", objective="queue", series="queue"}', values: "_x20 0+60x20 stale"}
+    alert_rule_test:
+      - {eval_time: 29m, alertname: RaftchaosForecastBlind, exp_alerts: []}
+      - eval_time: 32m
+        alertname: RaftchaosForecastBlind
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, instance: a, objective: pool}
+            exp_annotations:
+              summary: "Faults have kept pool from being forecast for over 30 minutes."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaosforecastblind
+          - exp_labels: {severity: warning, job: j, instance: b}
+            exp_annotations:
+              summary: "Faults have kept b from being forecast for over 30 minutes."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaosforecastblind
+      - {eval_time: 42m, alertname: RaftchaosForecastBlind, exp_alerts: []}
+
   - name: an analyst makes no progress
     interval: 1m
     input_series:

@@ -449,6 +449,7 @@ class AnalystService:
             trends_per_hour=insights.trends_per_hour(),
             insights=tuple(insights.current),
             unknown_resources=tuple(insights.unknown_resources),
+            blind_since=insights.blind_since,
             is_restoring=self._insight_updater.is_restoring,
             is_stuck=self._insight_updater.is_stuck,
             components=self._insight_updater.components,

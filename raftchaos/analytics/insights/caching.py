@@ -53,7 +53,7 @@ def recent_readings(history: History, metric: str) -> list[Reading]:
     boundary = max(0.0, present - LATEST_SECONDS) // _MINUTE * _MINUTE
     readings = []
     for start, end, step in ((max(0.0, present - MEMORY_SECONDS), boundary, _MINUTE), (boundary, present, SHORT_STEP)):
-        series = history.recording.series(metric, start, end, step, excluded=history.excluded)
+        series = history.recording.series(metric, start, end, step, excluded=history.excluded_from(metric))
         pairs = zip(series.times.tolist(), series.values.tolist(), strict=True)
         readings += [Reading(at, value) for at, value in pairs if math.isfinite(value)]
     return readings

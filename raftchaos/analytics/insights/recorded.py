@@ -102,7 +102,15 @@ class RecordedSeries(TrackedSeries):
         if isinstance(outcome, NoInsightReason) and now < self._restored_until:
             return self.outcome
         self._restored_until = -math.inf
-        return outcome
+        lacks_readings = outcome in (NoInsightReason.TOO_FEW_READINGS, NoInsightReason.NO_RECENT_READINGS)
+        return NoInsightReason.FAULT_ACTIVE if lacks_readings and self._is_hidden_by_faults() else outcome
+
+    def _is_hidden_by_faults(self) -> bool:
+        """Return whether a recent fault has affected the metric, which otherwise has the readings for an insight."""
+        recent_since = self._recording.present - _MAX_READING_AGE_SECONDS
+        if all(end < recent_since for _, end in self._source.history().excluded_from(self.metric)):
+            return False
+        return isinstance(self._read(History(self._recording), _RECENT_SECONDS), Series)
 
     def _read(self, history: History, seconds: float) -> Series | NoInsightReason:
         if _is_gone(history.recording, self.metric):
@@ -142,7 +150,8 @@ class RecordedSeries(TrackedSeries):
         is running out.
         """
         history = self._source.history()
-        return [history, History(self._recording)] if history.excluded and _is_resource(self.metric) else [history]
+        has_fallback = history.excluded_from(self.metric) and _is_resource(self.metric)
+        return [history, History(self._recording)] if has_fallback else [history]
 
     def _subject_from(self, history: History, series: Series) -> Subject:
         metric = self.metric
@@ -226,6 +235,12 @@ class RecordedInsights:
     def unknown_resources(self) -> list[str]:
         """The resources that can run out but have no insight, such as a disk after a long gap in its history."""
         return [metric for metric in self.missing if describe(metric).is_exhaustible]
+
+    @property
+    def blind_since(self) -> dict[str, float]:
+        """The metrics that have no insight because of faults, each with the time at which that began."""
+        times = {metric: self.series[metric].blind_since for metric in self._regular_metrics}
+        return {metric: time for metric, time in times.items() if time is not None}
 
     def history(self) -> History:
         """Return the recording without the effects of faults. The result is cached for the current second."""

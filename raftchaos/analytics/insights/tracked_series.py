@@ -58,6 +58,8 @@ class TrackedSeries(ABC):
         self.fitted_at: float | None = None
         self.fit_attempted_at: float | None = None
         self.refreshed_at = -math.inf
+        self.blind_since: float | None = None
+        """Since when faults have left the series without an insight, or None if they have not."""
         self.is_fit_due = False
         self.is_outdated = False
         """Whether the model is missing, failed to refit, disagrees with the readings, or knows too few of them."""
@@ -197,6 +199,10 @@ class TrackedSeries(ABC):
         self.refreshed_at = self.now()
         self.is_outdated = False
         self.outcome = self._judge(self.refreshed_at)
+        if self.outcome is not NoInsightReason.FAULT_ACTIVE:
+            self.blind_since = None
+        elif self.blind_since is None:
+            self.blind_since = self.refreshed_at
         if self.assessment is None:
             self._forget_expired_model()
 

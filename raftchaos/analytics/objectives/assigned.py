@@ -13,7 +13,7 @@ from raftchaos.analytics.lifetimes import Lifetime
 from raftchaos.analytics.objectives.countdown import CountdownSeries
 from raftchaos.analytics.objectives.messages import HISTORY_STEP, ObjectiveReadings, ObjectiveReport
 from raftchaos.analytics.objectives.objective_series import ObjectiveSeries, QueryState
-from raftchaos.analytics.objectives.readings import FaultPeriods, Readings
+from raftchaos.analytics.objectives.readings import Readings
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.collection import LeftOutSeries
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis, left_out_series, series_name
@@ -38,7 +38,6 @@ class TrackedObjective:
 
     def __init__(self, query: QueryState) -> None:
         self.query = query
-        self.window_seconds = 0.0
         self.active_series: list[ObjectiveSeries] = []
         """The series that are not retired."""
         self._series: dict[frozenset[tuple[str, str]], ObjectiveSeries] = {}
@@ -48,7 +47,9 @@ class TrackedObjective:
     def redefine(self, objective: Objective) -> None:
         """Keep the readings for an objective with the same source, and discard what depends on its kind and limits."""
         self.query.objective = objective
-        renewed = {series: self._new_series(series.metric, series.readings) for series in self._series.values()}
+        renewed = {
+            series: self._new_series(series.metric, series.labels, series.readings) for series in self._series.values()
+        }
         self._series = {labels: renewed[series] for labels, series in self._series.items()}
         self.active_series = [renewed[series] for series in self.active_series]
 
@@ -60,7 +61,7 @@ class TrackedObjective:
             readings = self._series[key].readings if key in self._series else Readings()
             readings.add(message.start, message.step, values)
             if key not in self._series and math.isfinite(readings.newest_at):
-                self._series[key] = self._new_series(self._name(packed.labels), readings)
+                self._series[key] = self._new_series(self._name(packed.labels), packed.labels, readings)
             self.query.queried_at = max(self.query.queried_at, message.start + message.step * (len(values) - 1))
         if message.completes_history:
             self.query.history_count += 1
@@ -109,9 +110,9 @@ class TrackedObjective:
         ]
         self.query.ended_series = (*self._ended_in_history, *(series.readings.lifetime for series in ended))
 
-    def _new_series(self, metric: str, readings: Readings) -> ObjectiveSeries:
+    def _new_series(self, metric: str, labels: Mapping[str, str], readings: Readings) -> ObjectiveSeries:
         series_type = CountdownSeries if self.query.objective.is_countdown else ObjectiveSeries
-        return series_type(metric, self.query, readings)
+        return series_type(metric, labels, self.query, readings)
 
     def _name(self, labels: Mapping[str, str]) -> str:
         """Return the name of a new series. The label `__name__` is left out unless nothing else tells it apart."""
@@ -138,8 +139,7 @@ class AssignedObjectives:
         for objective in objectives:
             tracked = previous.get(objective.name)
             if tracked is None or tracked.query.objective.source != objective.source:
-                faults = FaultPeriods(self._faults)
-                query = QueryState(objective=objective, node=self._node, clock=self._clock, fault_periods=faults)
+                query = QueryState(objective=objective, node=self._node, clock=self._clock, faults=self._faults)
                 tracked = TrackedObjective(query)
                 self._tracker.changed_objectives.add(objective.name)
             elif tracked.query.objective != objective:
@@ -154,7 +154,7 @@ class AssignedObjectives:
             return
         self._faults = faults
         for tracked in self.objectives.values():
-            tracked.query.fault_periods = FaultPeriods(faults, tracked.window_seconds)
+            tracked.query.set_faults(faults, tracked.query.window_seconds)
 
     def add_readings(self, message: ObjectiveReadings) -> None:
         """Store the result of a query.
@@ -171,9 +171,8 @@ class AssignedObjectives:
             )
         if any(len(packed.values) % np.float64().itemsize for packed in message.series):
             raise UsageError(f"found truncated readings of {message.objective}, expected eight bytes for each")
-        if message.window_seconds > tracked.window_seconds:
-            tracked.window_seconds = message.window_seconds
-            tracked.query.fault_periods = FaultPeriods(self._faults, message.window_seconds)
+        if message.window_seconds > tracked.query.window_seconds:
+            tracked.query.set_faults(self._faults, message.window_seconds)
         tracked.add(message)
         self._tracker.series_by_objective[message.objective] = tracked.active_series
         self._tracker.changed_objectives.add(message.objective)

@@ -1,14 +1,15 @@
 """A series of an objective, with its readings, its limits and its anomalies.
 
-Models and trends see only the readings that no fault affected. A breach is judged by all readings, and needs no model:
-the user has set the limit, and the service's clients suffer whatever the cause is.
+Models and trends see only the readings that no fault can have moved. A breach is judged by all readings, and
+needs no model: the user has set the limit, and the service's clients suffer whatever the cause is.
 
 A reading at the limit counts as beyond it, so an objective that allows no errors needs a small limit above 0.
 """
 
 import math
-from dataclasses import dataclass
-from typing import Final
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
 
 import numpy as np
 from msgspec.structs import replace
@@ -23,7 +24,9 @@ from raftchaos.analytics.insights.tracked_series import RECENT_READINGS, LatestR
 from raftchaos.analytics.insights.transitions import DECISIVE_SHORT_READINGS, ShortWindow
 from raftchaos.analytics.insights.wording import with_wording
 from raftchaos.analytics.lifetimes import Lifetime
+from raftchaos.analytics.objectives.exposure import Exposure, exposure_of
 from raftchaos.analytics.objectives.readings import FaultPeriods, Readings, usable_part
+from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.objective_cascades import STEP_EVIDENCE
 from raftchaos.analytics.results.objectives import OUTLOOK_SECONDS, OutlookPoint, SeriesAnalysis
@@ -42,7 +45,28 @@ _STALE_REFRESH_SECONDS: Final = 300.0  # Without new readings, a refresh still h
 _STALE_STEPS: Final = 2  # A series is stale if its newest reading is older than this many steps plus the delay below.
 _COLLECTION_DELAY_SECONDS: Final = 120.0
 _MAX_BREACH_DELAY_SECONDS: Final = 180  # With long steps, fewer readings confirm a breach.
-_MAX_FAULT_FREE_AGE_SECONDS: Final = 900.0  # Readings from before a longer fault do not show that all is well.
+_MAX_FAULT_FREE_AGE_SECONDS: Final = 900.0  # Readings from before a longer fault do not describe the present.
+_MIN_SHARE_OF_PACE: Final = 0.25  # A rise that is slower than this share of the announced one is no longer that rise.
+
+
+class _FaultFreeWarning(NamedTuple):
+    """A warning that rests on readings that no fault can have moved."""
+
+    insight: Insight
+    read_at: float
+    """The time of the newest such reading."""
+
+    def is_borne_out_by(self, readings: Series) -> bool:
+        """Return whether the worst of the latest readings has kept approaching the limit."""
+        limit = self.insight.limit
+        seconds_to_limit = self.insight.seconds_to_limit(self.read_at)
+        if limit is None or not seconds_to_limit:
+            return False
+        headroom = -limit.excess(self.insight.current)
+        announced_progress = headroom * (readings.times[-1] - self.read_at) / seconds_to_limit
+        latest = readings.between(readings.times[-1] - _MAX_FAULT_FREE_AGE_SECONDS, readings.end).readings
+        progress = headroom + max(map(limit.excess, latest.tolist()))
+        return bool(progress >= _MIN_SHARE_OF_PACE * announced_progress)
 
 
 @dataclass(kw_only=True)
@@ -52,13 +76,28 @@ class QueryState:
     objective: Objective
     node: str
     clock: Clock
-    fault_periods: FaultPeriods
+    faults: Sequence[KnownFault]
+    window_seconds: float = 0.0
+    """How far the query looks back."""
     history_count: int = 0
     """How often the whole history has arrived."""
     queried_at: float = -math.inf
     """The latest time for which the query's result has arrived."""
     ended_series: tuple[Lifetime, ...] = ()
     """The series that have ended lately, and may have gone on under other labels."""
+    _fault_periods: dict[Exposure, FaultPeriods] = field(default_factory=dict)
+
+    def set_faults(self, faults: Sequence[KnownFault], window_seconds: float) -> None:
+        """Replace the faults of the cluster, and the time for which each stays in the query's results."""
+        self.faults = faults
+        self.window_seconds = window_seconds
+        self._fault_periods.clear()
+
+    def fault_periods(self, exposure: Exposure) -> FaultPeriods:
+        """Return the periods of the faults that can have moved the series with an exposure."""
+        if exposure not in self._fault_periods:
+            self._fault_periods[exposure] = FaultPeriods(filter(exposure.is_moved_by, self.faults), self.window_seconds)
+        return self._fault_periods[exposure]
 
 
 class ObjectiveSeries(TrackedSeries):
@@ -66,10 +105,12 @@ class ObjectiveSeries(TrackedSeries):
 
     pace = _PACE
 
-    def __init__(self, metric: str, query: QueryState, readings: Readings) -> None:
+    def __init__(self, metric: str, labels: Mapping[str, str], query: QueryState, readings: Readings) -> None:
         objective = query.objective
         super().__init__(metric, objective.name, NoInsightReason.MODEL_PENDING)
+        self.labels = labels
         self.readings = readings
+        self._exposure = exposure_of(objective, labels)
         self._query = query
         self._limits = _limits_of(objective)
         self._monitor = SeriesMonitor(
@@ -82,6 +123,7 @@ class ObjectiveSeries(TrackedSeries):
         )
         self._analysis: SeriesAnalysis | None = None
         self._last_warning: str | None = None
+        self._fault_free_warning: _FaultFreeWarning | None = None
         self._refreshed_input: tuple[float, int, NoInsightReason | None] | None = None
         self._precise_starts: dict[float, float | None] = {}
         self._monitored: tuple[float, FaultPeriods] | None = None  # The end of the history that the monitor has seen.
@@ -97,6 +139,11 @@ class ObjectiveSeries(TrackedSeries):
             missing=self.missing,
             last_warning=None if self.insight else self._last_warning,
         )
+
+    @property
+    def fault_periods(self) -> FaultPeriods:
+        """The periods in which faults can have moved the series."""
+        return self._query.fault_periods(self._exposure)
 
     def is_stale(self, now: float) -> bool:
         """Return whether the newest reading is too old to describe the present."""
@@ -204,6 +251,7 @@ class ObjectiveSeries(TrackedSeries):
             last_reading_at=self.readings.newest_at,
             insight=insight,
             missing=self.missing,
+            blind_since=self.blind_since,
             fitted_at=self.fitted_at,
             components=None if self.model is None else self.model.components_at(self.readings.newest_at, current),
             trend_per_hour=self.trend_per_hour,
@@ -229,11 +277,17 @@ class ObjectiveSeries(TrackedSeries):
             return breach or outcome
         if breach is not None:
             return outcome if outcome.status is InsightStatus.BREACHED else breach
-        faults = self._query.fault_periods
-        fault_free = faults.removed_from(raw.between(raw.times[-1] - _MAX_FAULT_FREE_AGE_SECONDS, raw.end))
-        # A warning from before a fault still holds, but a breach from then may have ended.
-        if not fault_free.reading_count and outcome.status is not InsightStatus.APPROACHING:
+        faults = self.fault_periods
+        fault_free = self._present_fault_free_readings()
+        if not fault_free.reading_count:
+            # The outcome rests on readings that faults can have moved. They may uphold a warning, but begin none.
+            warning = self._fault_free_warning
+            if warning and outcome.status is InsightStatus.APPROACHING and warning.is_borne_out_by(raw):
+                return outcome
+            self._fault_free_warning = None
             return NoInsightReason.FAULT_ACTIVE
+        read_at = float(fault_free.times[np.isfinite(fault_free.values)][-1])
+        self._fault_free_warning = _FaultFreeWarning(outcome, read_at) if outcome.is_alerting else None
         if outcome.status is not InsightStatus.OK:
             return outcome
         # A change during a fault may be its effect, or the start of a rise that the model does not get to see.
@@ -245,6 +299,11 @@ class ObjectiveSeries(TrackedSeries):
         is_within_limits = all(limit.excess(reading) < 0 for limit in self._limits)
         return with_wording(replace(outcome, current=reading)) if is_within_limits else outcome
 
+    def _present_fault_free_readings(self) -> Series:
+        """Return the readings that no fault can have moved, and that are new enough to describe the present."""
+        raw = self.readings.recent()
+        return self.fault_periods.removed_from(raw.between(raw.times[-1] - _MAX_FAULT_FREE_AGE_SECONDS, raw.end))
+
     def _obstacle_to_fit(self) -> NoInsightReason | None:
         series = self._training_series()
         if isinstance(series, NoInsightReason):
@@ -255,11 +314,15 @@ class ObjectiveSeries(TrackedSeries):
         return None
 
     def _latest_readings(self, model: MetricModel) -> LatestReadings | NoInsightReason:
-        """Return the steps up to the newest fault-free reading, from the history if the recent ones have too few."""
+        """Return the steps up to the newest fault-free reading, from the history if the recent ones have too few.
+
+        If that reading is too old, all readings count, so that they can end a warning from before the faults.
+        """
         raw = self.readings.recent()
-        series = self._query.fault_periods.removed_from(raw)
+        faults = self.fault_periods if self._present_fault_free_readings().reading_count else FaultPeriods()
+        series = faults.removed_from(raw)
         if series.reading_count <= MIN_READINGS:
-            series = self._query.fault_periods.removed_from(self.readings.history())
+            series = faults.removed_from(self.readings.history())
         times = series.times[np.isfinite(series.values)][-RECENT_READINGS:]
         if len(times) <= MIN_READINGS:
             return NoInsightReason.TOO_FEW_READINGS
@@ -275,7 +338,7 @@ class ObjectiveSeries(TrackedSeries):
         lost = [ended.seconds for ended in self._query.ended_series if ended.may_continue_as(own)]
         # The gaps of a load or a ratio are usually pauses of the traffic.
         if self.descriptor().is_exhaustible:
-            earlier = self._query.fault_periods.removed_from(self.readings.history().between(-math.inf, start))
+            earlier = self.fault_periods.removed_from(self.readings.history().between(-math.inf, start))
             lost.append(earlier.reading_count * earlier.step)
         return max(lost, default=0.0)
 
@@ -296,14 +359,14 @@ class ObjectiveSeries(TrackedSeries):
             return NoInsightReason.MODEL_PENDING
         candidates = (self.readings.since(), self.readings.recent())
         for raw in candidates:
-            series = usable_part(self._query.fault_periods.removed_from(raw))
+            series = usable_part(self.fault_periods.removed_from(raw))
             if series.reading_count > MIN_READINGS:
                 return series
         has_enough_with_faults = any(usable_part(raw).reading_count > MIN_READINGS for raw in candidates)
         return NoInsightReason.FAULT_ACTIVE if has_enough_with_faults else NoInsightReason.TOO_FEW_READINGS
 
     def _monitor_anomalies(self, now: float) -> None:
-        faults = self._query.fault_periods
+        faults = self.fault_periods
         series = self.readings.since()
         if self.is_stale(now):
             # The gap ends the open incidents.

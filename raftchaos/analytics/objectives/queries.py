@@ -54,7 +54,7 @@ class ObjectiveQueries:
         raw = at_step(tracked.readings.since(start).between(start, end), int(series.step))
         faults = sorted(
             (fault.start, end if fault.end is None else fault.end)
-            for fault in self._objective.query.fault_periods.faults
+            for fault in tracked.fault_periods.faults
             if fault.start < end
         )
         return partial(decompose_metric, tracked.descriptor(), series, raw, periods, faults)
@@ -97,7 +97,7 @@ class ObjectiveQueries:
                 hint="`raftchaos analytics insights` says why",
             )
         raw = tracked.readings.since(start).between(start, end)
-        fault_free = self._objective.query.fault_periods.removed_from(raw)
+        fault_free = tracked.fault_periods.removed_from(raw)
         series = usable_part(fault_free) if step is None else recent_part(at_step(fault_free, step))
         if series.reading_count < MIN_READINGS:
             raise UsageError(

@@ -101,7 +101,7 @@ class Readings:
 
 
 class FaultPeriods:
-    """The periods in which the cluster's faults may have affected the readings of one query."""
+    """The periods in which the cluster's faults may have affected the readings of one series."""
 
     def __init__(self, faults: Iterable[KnownFault] = (), window_seconds: float = 0.0) -> None:
         """Extend each fault by the time for a recovery, and by how far the query looks back."""

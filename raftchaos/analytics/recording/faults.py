@@ -1,11 +1,12 @@
 """Records which faults were active and when, to distinguish expected anomalies from unexpected ones."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Final
 
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from raftchaos.common.records.record import Record
+from raftchaos.common.schema.fault_type import ALL_STORAGE, Storage
 
 TimeRange = tuple[float, float]
 """A start and an end, in seconds since the epoch."""
@@ -15,17 +16,31 @@ AFTER_FAULT_SECONDS: Final = 120.0
 """A fault still explains anomalies for this long after its end."""
 
 
-class KnownFault(Record, frozen=True):
-    """An injected fault: when it was active, and on which nodes and services.
-
-    `end` is None while the fault is active. An empty set of nodes or services means all of them.
-    """
+class SavedFault(Record, frozen=True):
+    """The part of a `KnownFault` that a recording stores as one item, in a form that every release reads."""
 
     id: str
     start: float
     end: float | None = None
     nodes: frozenset[str] = frozenset()
     services: frozenset[str] = frozenset()
+
+
+class KnownFault(SavedFault, frozen=True):
+    """An injected fault: when it was active, where, and what it can have moved.
+
+    `end` is None while the fault is active. An empty set of nodes, services, hosts or namespaces means all of them.
+    """
+
+    moved_storage: frozenset[Storage] = ALL_STORAGE
+    hosts: frozenset[str] = frozenset()
+    """The names and addresses of the hosts on which the fault acted."""
+    namespaces: frozenset[str] = frozenset()
+    """The Kubernetes namespaces to which the fault was confined."""
+
+    def can_move(self, storage: Storage | None) -> bool:
+        """Return whether the fault can change the usage of a storage. None stands for a load, which any fault can."""
+        return storage is None or storage in self.moved_storage
 
     def explains(self, time: float, nodes: Iterable[str], services: Iterable[str]) -> bool:
         """Return whether this fault could have caused an observation at `time` on these nodes and services.
@@ -53,9 +68,9 @@ class FaultHistory:
     def __iter__(self) -> Iterator[KnownFault]:
         return iter(self._faults.values())
 
-    def intervals(self, present: float) -> list[TimeRange]:
-        """Return when each fault was active, up to `present`, the current time."""
-        started = (fault for fault in self if fault.start <= present)
+    def intervals(self, present: float, storage: Storage | None = None) -> list[TimeRange]:
+        """Return when each fault was active, up to the time `present`. With `storage`, only those that can move it."""
+        started = (fault for fault in self if fault.start <= present and fault.can_move(storage))
         return [(fault.start, present if fault.end is None else min(present, fault.end)) for fault in started]
 
     def update(self, faults: Iterable[KnownFault]) -> None:
@@ -76,10 +91,19 @@ class FaultHistory:
         ended = [replace(fault, end=present) for fault in self if fault.end is None and fault.id not in active]
         self.update([*ended, *active.values()])
 
-    def snapshot(self, present: float) -> list[KnownFault]:
+    def snapshot(self, present: float) -> list[SavedFault]:
         """Return all faults for saving, with the active ones marked as ending at `present`, the current time.
 
         Otherwise a fault whose end is never reported would stay active forever. A fault that is still active after a
         restart will be passed to `set_active` again.
         """
-        return [fault if fault.end is not None else replace(fault, end=present) for fault in self]
+        return [
+            SavedFault(fault.id, fault.start, present if fault.end is None else fault.end, fault.nodes, fault.services)
+            for fault in self
+        ]
+
+    def restore(self, faults: Iterable[SavedFault], storage_by_id: Mapping[str, frozenset[Storage]]) -> None:
+        """Add saved faults. One whose storage was not saved can have moved any."""
+        self.update(
+            KnownFault(**asdict(fault), moved_storage=storage_by_id.get(fault.id, ALL_STORAGE)) for fault in faults
+        )

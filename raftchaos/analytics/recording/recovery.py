@@ -13,6 +13,7 @@ import numpy as np
 from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.recording.store import ChaosAnalytics
 from raftchaos.analytics.results.recorded_metrics import TRAFFIC_METRICS, base_name, with_proxy
+from raftchaos.common.schema.fault_type import Storage
 
 MAX_RECOVERY_SECONDS: Final = 300
 """A change that outlasts its fault by this long is the service's new state, which the analyses must show."""
@@ -38,12 +39,15 @@ class AffectedPeriods:
     def __init__(self, recording: ChaosAnalytics) -> None:
         self.recording = recording
         # Finished measurements are kept, because the per-second data behind them expires after an hour.
-        self._recovered_at: dict[TimeRange, float] = {}
+        self._recovered_at: dict[Storage | None, dict[TimeRange, float]] = {}
 
-    def measure(self) -> list[TimeRange]:
-        """Return the sorted, disjoint periods from the start of each fault until the traffic had recovered."""
+    def measure(self, storage: Storage | None = None) -> list[TimeRange]:
+        """Return the sorted, disjoint periods from the start of each fault until the traffic had recovered.
+
+        With `storage`, only the faults that can move it count.
+        """
         present = self.recording.present
-        faults = self._merged_faults(present)
+        faults = self._merged_faults(present, storage)
         next_starts = [*(start for start, _ in faults[1:]), present]
         periods: list[TimeRange] = []
         finished = {}
@@ -54,7 +58,7 @@ class AffectedPeriods:
         ]
         for fault, next_start in zip(faults, next_starts, strict=False):
             start, end = fault
-            recovered_at = self._recovered_at.get(fault)
+            recovered_at = self._recovered_at.get(storage, {}).get(fault)
             is_final = recovered_at is not None or present > end + 2 * MAX_RECOVERY_SECONDS
             if end >= present:
                 recovered_at = end  # The fault is still active.
@@ -65,12 +69,12 @@ class AffectedPeriods:
             if is_final:
                 finished[fault] = recovered_at
             periods.append((start, recovered_at))
-        self._recovered_at = finished
+        self._recovered_at[storage] = finished
         return periods
 
-    def _merged_faults(self, present: float) -> list[TimeRange]:
+    def _merged_faults(self, present: float, storage: Storage | None) -> list[TimeRange]:
         merged: list[TimeRange] = []
-        for fault_start, end in sorted(self.recording.faults.intervals(present)):
+        for fault_start, end in sorted(self.recording.faults.intervals(present, storage)):
             start = max(0.0, fault_start - _REPORTING_DELAY_SECONDS)
             if merged and start <= merged[-1][1]:
                 previous_start, previous_end = merged.pop()

@@ -14,7 +14,7 @@ from raftchaos.analytics.recording.buckets import GAUGE_ARCHIVE, RESOLUTIONS, Ri
 from raftchaos.analytics.recording.cardinality import BusiestEndpoints
 from raftchaos.analytics.recording.columns import Columns
 from raftchaos.analytics.recording.events import Batch, ChaosEvent
-from raftchaos.analytics.recording.faults import FaultHistory, KnownFault
+from raftchaos.analytics.recording.faults import FaultHistory, SavedFault
 from raftchaos.analytics.recording.gauges import GaugeRows, RecordedFileSystem
 from raftchaos.analytics.recording.ingest import Increment, batch_increments, traffic_bucket_increment
 from raftchaos.analytics.recording.latencies import FIRST_PROXY_OWNER
@@ -24,6 +24,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import DataCorrupt, UsageError
 from raftchaos.common.records import formats
 from raftchaos.common.records.record import from_plain, to_plain
+from raftchaos.common.schema.fault_type import Storage
 from raftchaos.common.system.clock import Clock
 from raftchaos.measurements.traffic_bucket import TrafficBucket
 
@@ -138,6 +139,7 @@ class Tables:
             "fileSystems": to_plain(self.gauges.file_systems),
             "spans": self.uptime.snapshot(self.present()),
             "faults": to_plain(self.faults.snapshot(self.present())),
+            "faultStorage": {fault.id: sorted(fault.moved_storage) for fault in self.faults},
             "dropped": dict(self.dropped),
         }
 
@@ -160,7 +162,8 @@ class Tables:
                 self.gauge_archive.restore(data["gaugeArchive"], len(self.gauges.names))
             self.uptime.restore(data["spans"])
             self.busiest.restore(data["weights"], self.uptime.newest)
-            self.faults.update(from_plain(data["faults"], list[KnownFault]))
+            storage_by_id = from_plain(data.get("faultStorage", {}), dict[str, frozenset[Storage]])
+            self.faults.restore(from_plain(data["faults"], list[SavedFault]), storage_by_id)
             self.dropped.update({reason: int(data["dropped"][reason]) for reason in self.dropped})
         except (ValueError, KeyError, TypeError, AttributeError, IndexError, OverflowError) as error:
             raise DataCorrupt(f"the recording is damaged: its snapshot is invalid ({error!r})") from None

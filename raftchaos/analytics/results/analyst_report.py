@@ -62,6 +62,8 @@ class AnalystReport(Record, frozen=True, tag=True):
     """The current insights, worst first."""
     unknown_resources: tuple[str, ...] = ()
     """The metrics of the host's memory, disks and inodes that have no insight."""
+    blind_since: dict[str, float] = field(default_factory=dict)
+    """The metrics that have no insight because of faults, each with the time at which that began."""
     is_restoring: bool = False
     """Whether a restarted analyst has not fitted its models again yet. `insights` then has its earlier warnings."""
     is_stuck: bool = False

@@ -50,6 +50,8 @@ class SeriesAnalysis(ApiObject, frozen=True, kw_only=True):
     """The comparison with the limit, or null if its outcome is unknown."""
     missing: NoInsightReason | None = None
     """The reason why there is no insight."""
+    blind_since: float | None = None
+    """Since when injected faults have been that reason, if they are."""
     last_warning: str | None = None
     """The summary of the warning that the series had when its readings stopped, if any."""
     fitted_at: float | None = None

@@ -8,6 +8,7 @@ from typing import Final
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor, Resource
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, RecordedSource
 from raftchaos.common.errors import UsageError
+from raftchaos.common.schema.fault_type import Storage
 
 RECORDING_FILE_NAME: Final = "recording"
 """The file in the data directory that holds the recorded metrics."""
@@ -115,6 +116,12 @@ def mountpoint_of(metric: str) -> str | None:
     """Return the mount point of the file system that a metric describes, if any."""
     match = _MOUNTPOINT_LABEL.fullmatch(metric)
     return match[1] if match else None
+
+
+def storage_of(metric: str) -> Storage | None:
+    """Return the storage whose usage a metric is, or None if it describes the traffic or another load."""
+    resource = _RESOURCES.get(base_name(metric))
+    return None if resource == "cpu" else resource
 
 
 def unit_of(metric: str) -> str:

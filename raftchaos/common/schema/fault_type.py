@@ -149,6 +149,9 @@ Symptom = Literal["slow", "down", "wrong", "overloaded", "other"]
 """The way in which the users of a service notice a fault."""
 Resource = Literal["cpuTime", "diskSpace", "files", "memory", "other"]
 """The resource that a fault consumes."""
+Storage = Literal["memory", "disk"]
+"""A resource that fills up, unlike a load that comes and goes with the traffic. A disk includes its inodes."""
+ALL_STORAGE: Final[frozenset[Storage]] = frozenset({"memory", "disk"})
 
 
 class FaultType(Struct, frozen=True, kw_only=True):
@@ -194,6 +197,10 @@ class FaultType(Struct, frozen=True, kw_only=True):
     A fault that consumes a node's CPU, memory or disks, acts on the node itself, or runs arbitrary commands does not.
     It may then be the cause of a failure in any other experiment.
     """
+    stays_on_host: bool = False
+    """Whether the fault acts only on the host of the node that injects it, and not through a remote API."""
+    moved_storage: frozenset[Storage] = ALL_STORAGE
+    """The storage that the fault itself can fill or free. Forecasts of other storage keep the readings of its time."""
     acts_on_node_of_pods: bool = False
     """Whether the fault acts on a whole node even if its step selects pods."""
     affects_calls_unevenly: bool = False

@@ -55,5 +55,6 @@ FAULT = HostFaultType(
     activity_phrase="while its address was changed",
     example={"service": "shop", "dependency": "redis", "name": "redis.internal"},
     affects_calls_unevenly=False,
+    moved_storage=frozenset(),
     stays_in_pods=True,
 )

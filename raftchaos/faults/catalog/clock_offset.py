@@ -46,4 +46,5 @@ FAULT = HostFaultType(
     activity_phrase="while its clock was wrong",
     example={"command": ["checkout"], "offsetSeconds": 3600},
     affects_calls_unevenly=False,
+    moved_storage=frozenset({"memory"}),
 )

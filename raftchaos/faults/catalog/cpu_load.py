@@ -43,6 +43,7 @@ FAULT = HostFaultType(
     revert_seconds=1.5,
     activity_phrase="during the CPU load",
     affects_calls_unevenly=False,
+    moved_storage=frozenset(),
     consumed_resource="cpuTime",
     competes_for_resource=True,
 )

@@ -56,4 +56,6 @@ FAULT = HostFaultType(
     activity_phrase="while its plug-in was active",
     example={"plugin": "maintenance-page"},
     affects_calls_unevenly=False,
+    stays_on_host=False,
+    moved_storage=frozenset({"memory", "disk"}),
 )

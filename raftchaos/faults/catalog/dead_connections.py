@@ -37,6 +37,7 @@ FAULT = HostFaultType(
     activity_phrase="while its open connections were silent",
     example={"ports": 5432},
     affects_calls_unevenly=False,
+    moved_storage=frozenset(),
     stays_in_pods=True,
     counts_open_connections=True,
 )

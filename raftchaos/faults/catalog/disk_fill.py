@@ -74,5 +74,6 @@ FAULT = HostFaultType(
     activity_phrase="while filling the disk",
     example={"path": "/var/lib/checkout"},
     affects_calls_unevenly=False,
+    moved_storage=frozenset({"memory", "disk"}),
     consumed_resource="diskSpace",
 )

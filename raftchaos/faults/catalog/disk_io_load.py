@@ -38,4 +38,5 @@ FAULT = HostFaultType(
     activity_phrase="during the disk load",
     example={"path": "/var/lib/checkout"},
     affects_calls_unevenly=False,
+    moved_storage=frozenset({"memory", "disk"}),
 )

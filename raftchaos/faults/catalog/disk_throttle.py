@@ -59,4 +59,5 @@ FAULT = HostFaultType(
     activity_phrase="while throttling disk I/O",
     example={"name": "checkout*", "path": "/var/lib/checkout", "writeBytesPerSecond": 1_048_576},
     affects_calls_unevenly=False,
+    moved_storage=frozenset(),
 )

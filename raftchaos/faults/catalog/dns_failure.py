@@ -70,6 +70,7 @@ FAULT = HostFaultType(
     activity_phrase="while names could not be looked up",
     example={"mode": "timeout"},
     affects_calls_unevenly=False,
+    moved_storage=frozenset(),
     stays_in_pods=True,
     breaks_lookups=True,
 )

@@ -47,6 +47,7 @@ FAULT = HostFaultType(
     activity_phrase="while limiting file descriptors",
     example={"name": "checkout*"},
     affects_calls_unevenly=False,
+    moved_storage=frozenset(),
     stays_in_pods=True,
     consumed_resource="files",
 )

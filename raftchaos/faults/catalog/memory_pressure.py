@@ -46,5 +46,6 @@ FAULT = HostFaultType(
     activity_phrase="during the memory pressure",
     example={"percent": 50},
     affects_calls_unevenly=False,
+    moved_storage=frozenset({"memory"}),
     consumed_resource="memory",
 )

@@ -36,5 +36,6 @@ FAULT = HostFaultType(
     activity_phrase="while its link was slow",
     example={"ports": 5432, "kilobytesPerSecond": 64},
     affects_calls_unevenly=False,
+    moved_storage=frozenset(),
     stays_in_pods=True,
 )

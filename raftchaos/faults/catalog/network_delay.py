@@ -52,5 +52,6 @@ FAULT = HostFaultType(
     activity_phrase="while its packets were delayed",
     example={"ports": 5432, "delayMs": 100},
     affects_calls_unevenly=False,
+    moved_storage=frozenset(),
     stays_in_pods=True,
 )

@@ -21,5 +21,7 @@ FAULT = HostFaultType(
     revert_seconds=1.5,
     activity_phrase="while cordoning it",
     affects_calls_unevenly=False,
+    stays_on_host=False,
+    moved_storage=frozenset(),
     acts_on_node_of_pods=True,
 )

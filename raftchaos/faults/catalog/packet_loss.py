@@ -30,5 +30,6 @@ FAULT = HostFaultType(
     activity_phrase="while it lost packets",
     example={"hosts": "10.1.0.0/16", "percent": 10},
     affects_calls_unevenly=False,
+    moved_storage=frozenset(),
     stays_in_pods=True,
 )

@@ -53,5 +53,6 @@ FAULT = HostFaultType(
     activity_phrase="while it refused packets",
     example={"ports": 5432},
     affects_calls_unevenly=False,
+    moved_storage=frozenset(),
     stays_in_pods=True,
 )

@@ -29,5 +29,6 @@ FAULT = HostFaultType(
     activity_phrase="while it was cut off",
     example={"hosts": "10.1.0.0/16"},
     affects_calls_unevenly=False,
+    moved_storage=frozenset(),
     stays_in_pods=True,
 )

@@ -83,5 +83,6 @@ FAULT = HostFaultType(
     activity_phrase="when sending the signal",
     example={"name": "checkout*"},
     affects_calls_unevenly=False,
+    moved_storage=frozenset({"memory"}),
     stays_in_pods=True,
 )

@@ -22,5 +22,6 @@ FAULT = HostFaultType(
     activity_phrase="while pausing it",
     example={"name": "checkout*"},
     affects_calls_unevenly=False,
+    moved_storage=frozenset(),
     stays_in_pods=True,
 )

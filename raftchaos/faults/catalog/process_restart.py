@@ -89,4 +89,5 @@ FAULT = HostFaultType(
     activity_phrase="when restarting it",
     example={"unit": "checkout.service"},
     affects_calls_unevenly=False,
+    moved_storage=frozenset({"memory"}),
 )

@@ -32,5 +32,7 @@ FAULT = HostFaultType(
     revert_seconds=1.5,
     activity_phrase="while scaling it",
     affects_calls_unevenly=False,
+    stays_on_host=False,
+    moved_storage=frozenset({"memory"}),
     stays_in_pods=True,
 )

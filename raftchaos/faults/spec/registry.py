@@ -8,10 +8,11 @@ and `raftchaos.proxy.faults`.
 """
 
 from collections import UserDict
+from collections.abc import Iterable
 from importlib import import_module
 from typing import Final
 
-from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+from raftchaos.common.schema.fault_type import FaultParameters, FaultType, Storage
 from raftchaos.faults import catalog
 from raftchaos.proxy.catalog import INTERNAL_FAULTS, PROXY_FAULTS, proxy_fault_type
 
@@ -51,3 +52,8 @@ def traits_of(name: str) -> FaultType:
     That includes the internal types. A plug-in that this process lacks has the default of every trait.
     """
     return proxy_fault_type(name) if name in INTERNAL_FAULTS else FAULTS.get(name, _UNKNOWN)
+
+
+def storage_moved_by(names: Iterable[str]) -> frozenset[Storage]:
+    """Return the storage that any of these fault types can fill or free."""
+    return frozenset(storage for name in names for storage in traits_of(name).moved_storage)

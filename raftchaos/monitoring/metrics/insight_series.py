@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from raftchaos.analytics.results.analyst_report import AnalystReport, LatestComponents
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis
-from raftchaos.analytics.results.recorded_metrics import base_name
+from raftchaos.analytics.results.recorded_metrics import base_name, proxy_of
 from raftchaos.analytics.results.views import ForecastMethod, Insight, NoInsightReason, Prediction
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.monitoring.metrics.catalog.analytics import SERIES_METRICS, WarningLevel
@@ -47,6 +47,8 @@ def insight_families(
             *_insight_values(insight, now),
             *_model_values(report.components.get(insight.metric), report.trends_per_hour.get(insight.metric)),
         ]
+    for metric, since in report.blind_since.items():
+        values_by_labels[metric, base_name(metric), proxy_of(metric) or "", ""] = [_blind_value(since, now)]
     # The analyst learns of a removal a little later.
     for name in sorted(analyses.keys() & state.objectives.keys()):
         alert_on_anomalies = state.objectives[name].objective.alert_on_anomalies
@@ -83,11 +85,17 @@ def _status(collection: CollectionState, analysis: ObjectiveAnalysis | None) -> 
 def _objective_values(series: SeriesAnalysis, now: float, *, alert_on_anomalies: bool) -> Iterator[_Value]:
     if series.insight is not None:
         yield from _insight_values(series.insight, now)
+    if series.blind_since is not None:
+        yield _blind_value(series.blind_since, now)
     yield from _model_values(series.components, series.trend_per_hour)
     if not series.is_stale:
         yield _Value(
             "raftchaos_anomaly_severity", series.anomaly_severity, ("true" if alert_on_anomalies else "false",)
         )
+
+
+def _blind_value(since: float, now: float) -> _Value:
+    return _Value("raftchaos_forecast_blind_seconds", max(0.0, now - since))
 
 
 def _model_values(components: LatestComponents | None, trend_per_hour: float | None) -> Iterator[_Value]:

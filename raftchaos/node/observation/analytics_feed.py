@@ -14,6 +14,7 @@ from raftchaos.cluster.state.runs import ENDED_RUN_STATUSES
 from raftchaos.common.errors import UsageError
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunStatus
+from raftchaos.common.schema.fault_type import ALL_STORAGE, Storage
 from raftchaos.measurements.traffic_bucket import decode_totals
 from raftchaos.node.health.score import NodeHealth
 from raftchaos.node.observation.public_traffic import PublicTraffic
@@ -46,6 +47,8 @@ class AnalyticsFeed:
         self.run_ended_at: Callable[[str], float | None] = lambda run: None
         """Returns the Unix time at which a run ended, according to the replicated state, or None if it is still active.
         """
+        self.storage_moved_by: Callable[[str], frozenset[Storage]] = lambda run: ALL_STORAGE
+        """Returns the storage that the faults of a run can fill or free."""
 
     def on_load(self, bucket: bytes) -> None:
         """Forward one traffic bucket of a load."""
@@ -96,7 +99,8 @@ class AnalyticsFeed:
         if status == event.data["from"]:
             return
         if status == RunStatus.ACTIVE:
-            fault = KnownFault(event.run, event.wall_ms / 1000, nodes=frozenset({self._node}))
+            storage = self.storage_moved_by(event.run)
+            fault = KnownFault(event.run, event.wall_ms / 1000, nodes=frozenset({self._node}), moved_storage=storage)
             self._active_faults[event.run] = fault
             self._analyst.send(FaultUpdate((fault,)), start=self._analyst.is_started)
         elif status in _ENDED_STATUSES and event.run in self._active_faults:

@@ -20,9 +20,11 @@ from raftchaos.common import limits
 from raftchaos.common.events import Event
 from raftchaos.common.node_selection import NODE_LABEL
 from raftchaos.common.runs import RunId
+from raftchaos.common.schema.fault_type import ALL_STORAGE, Storage
 from raftchaos.common.system.clock import Clock
 from raftchaos.faults.observation.observer import ObservationResult
 from raftchaos.faults.selection.resolver import ServiceResolver
+from raftchaos.faults.spec.registry import storage_moved_by
 from raftchaos.measurements.probe_failures import ProbeProcessUnresponsive
 from raftchaos.monitoring.live_events import LiveEvents
 from raftchaos.monitoring.metrics.counts import PeerCounters
@@ -150,6 +152,7 @@ class Monitoring:
         self.report_store = ReportStore(data_dir / "reports", peer, self._sample_reporter.samples, listen_addresses)
         self.host_load = HostLoadMonitor(clock, self._sample_reporter.on_host_load)
         self.analytics_feed.run_ended_at = self._run_ended_at
+        self.analytics_feed.storage_moved_by = self._storage_moved_by
         self.analytics_feed.on_bucket = self._on_bucket
         peer.machine.events.subscribe(self._on_event)
 
@@ -209,6 +212,13 @@ class Monitoring:
         self.analytics_feed.on_load(result.bucket)
         self._sample_reporter.on_load_bucket(result.key, result.bucket, result.last_failure, result.response_shapes)
         self.report_store.on_load_bucket(result.key, result.bucket)
+
+    def _storage_moved_by(self, run_id: str) -> frozenset[Storage]:
+        run = RunId.parse(run_id)
+        task = self._peer.state.tasks.get(run.task)
+        if task is None:
+            return ALL_STORAGE
+        return storage_moved_by(fault.type for fault in task.orchestration.stored_step_of(run).faults)
 
     def _run_ended_at(self, run_id: str) -> float | None:
         """Return the Unix time at which a run ended, or None if the run has not ended.

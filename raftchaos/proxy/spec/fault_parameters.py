@@ -12,7 +12,7 @@ from msgspec import Meta
 from raftchaos.common import limits
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.schema.base import INTERNAL, ONE_OR_MORE, UNIQUE_ITEMS, SpecModel
-from raftchaos.common.schema.fault_type import FaultParameters, FaultType
+from raftchaos.common.schema.fault_type import FaultParameters, FaultType, Storage
 from raftchaos.common.schema.secrets import SECRET
 from raftchaos.common.schema.values import (
     ByteCount,
@@ -330,6 +330,8 @@ class ProxyFaultType(FaultType, frozen=True, kw_only=True):
     revert_seconds: float = 0.5
     """The maximum time needed to revert the fault."""
     stays_in_pods: bool = True
+    stays_on_host: bool = True
+    moved_storage: frozenset[Storage] = frozenset()
     affects_calls_unevenly: bool
     call_delay: Literal["latencyMs", "unbounded"] | None
     supports_pod_ports: bool = True

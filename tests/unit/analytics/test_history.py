@@ -106,3 +106,20 @@ def test_scheduled_faults_change_neither_trend_nor_season_and_stay_visible() -> 
     assert len(result.fault_periods) == len(starts)
     assert sum(value is not None and value > 500 for value in result.observed) == len(starts)
     assert sum(value is not None and value > 400 for value in result.remainder) == len(starts)
+
+
+def test_a_fault_is_left_out_only_of_the_resources_that_it_can_move() -> None:
+    recording = ChaosAnalytics()
+    for second in range(0, 1200, 10):
+        recording.record_reading(START + second, cpu_percent=10, memory_percent=20, disk_percent=30)
+    engine = AdvancedAnalyticsEngine(recording)
+    engine.register_faults(
+        [
+            KnownFault("network", START + 1, START + 300, moved_storage=frozenset()),
+            KnownFault("kill", START + 601, START + 720, moved_storage=frozenset({"memory"})),
+        ]
+    )
+    restored = AdvancedAnalyticsEngine(ChaosAnalytics.from_snapshot(recording.snapshot()))
+    for history in (engine.history(), restored.history()):
+        metrics = ("cpu_percent", "memory_percent", "disk_percent")
+        assert [history.read(metric, START, START + 900, 60).reading_count for metric in metrics] == [8, 13, 15]

@@ -19,7 +19,8 @@ export const POLLED = { seconds: 10, events: false };
 
 const MISSING_REASONS = {
   tooFewReadings: "Waiting for six minutes of readings without faults",
-  noRecentReadings: "Waiting for the traffic to resume, or for a fault to end",
+  noRecentReadings: "Waiting for the traffic to resume",
+  faultActive: "Waiting for readings that no fault can have moved",
   historyCut: "Waiting for enough history after a long gap",
   unknownEndpoint: "Waiting for a request to the endpoint of an objective",
   unknownProxy: "Waiting for traffic through the proxy of an objective",

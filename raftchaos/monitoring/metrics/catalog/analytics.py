@@ -73,6 +73,14 @@ SERIES_METRICS: Final = (
         labels=_SERIES_LABELS,
     ),
     Metric(
+        name="raftchaos_forecast_blind_seconds",
+        type="gauge",
+        unit="seconds",
+        description="For how long a series has had no forecast because injected faults can have moved its readings; "
+        "absent otherwise",
+        labels=_SERIES_LABELS,
+    ),
+    Metric(
         name="raftchaos_decomposition",
         type="gauge",
         unit="that of the series",

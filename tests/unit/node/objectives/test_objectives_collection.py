@@ -4,9 +4,11 @@ import pytest
 
 from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
 from raftchaos.cluster.state.objectives import StoredObjective
+from raftchaos.faults.spec.resolved import ResolvedFault
 from raftchaos.node.objectives.access import ServerAccess, needed_report
 from raftchaos.node.objectives.cluster_faults import ClusterFaultHistory
 from raftchaos.node.objectives.reader import recent_step
+from tests.support.core import state_machine_driver
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 
 
@@ -68,3 +70,17 @@ async def test_the_faults_of_all_nodes_are_known_while_active_and_afterwards() -
     assert (ended.id, ended.start, ended.end) == (active.id, active.start, pytest.approx(active.start + 10, abs=2))
     assert await ClusterFaultHistory().faults(driver.state, 0) == (ended,)
     assert await history.faults(driver.state, active.start + 60) == ()
+
+
+async def test_each_step_has_the_reach_of_its_own_faults(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(state_machine_driver, "CAPABILITIES", ["latency", "custom"])
+    driver = StateMachineDriver()
+    custom = step("custom", 10, faults=(ResolvedFault("custom", {}),))
+    driver.accept("t", orchestration("parallel", step("slow", 10), custom))
+    driver.pass_time(15)
+    active = await ClusterFaultHistory().faults(driver.state, 0)
+    driver.finish("t")
+    for slow, anything in (active, await ClusterFaultHistory().faults(driver.state, 0)):
+        assert (slow.moved_storage, anything.moved_storage) == (set(), {"memory", "disk"})
+        assert slow.hosts >= set(driver.state.nodes)
+        assert not anything.hosts
