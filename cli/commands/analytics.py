@@ -40,6 +40,7 @@ from raftchaos.cli.views.series import (
 )
 from raftchaos.cli.views.warnings import group_warnings, insight_line, unchecked_lines
 from raftchaos.common.errors import UsageError
+from raftchaos.common.text import format_names
 lazy from raftchaos.analytics.anomalies.retrospective import rank
 lazy from raftchaos.analytics.external import AnomalySearch, recorded_anomalies
 lazy from raftchaos.analytics.inputs.csv_files.cells import Notation
@@ -59,8 +60,6 @@ lazy from raftchaos.cli.views.output import TableContent
 
 _MISSING_DATA_LABELS = {"latency": "latency (needs requests older than 5 minutes)"}
 """Labels that explain why a component of the health score has no data. Other components are shown by name alone."""
-_FIRST_ANALYSIS_SECONDS = 130.0
-"""How long a peer must record metrics before it has analyzed at least one full minute of them."""
 _NO_INSIGHT_EXPLANATIONS = {
     NoInsightReason.TOO_FEW_READINGS: "the first one needs about six minutes of readings without faults",
     NoInsightReason.NO_RECENT_READINGS: "nothing was recorded in the last ten minutes",
@@ -84,7 +83,7 @@ def anomalies(sources: Sequence[SeriesSource], hours: float | None, with_minor: 
     """Show the incidents that a peer has detected, or the important incidents of some series.
 
     Without an argument, the incidents of the last hour are listed: first those that no injected fault explains, and
-    then by severity. Series are given as for `decompose`. Their incidents are ranked by a score, which is the
+    among them the open ones. Series are given as for `decompose`. Their incidents are ranked by a score, which is the
     deviation as a multiple of the series' usual peaks.
 
     \b
@@ -134,6 +133,13 @@ def _show_incidents(start: float, end: float | None, node: str | None, peers: st
         in_range = tuple(anomaly for anomaly in response.anomalies if anomaly.opened_at < end)
         response = replace(response, anomalies=in_range)
         empty_message = f"no anomalies were recorded from {format_utc(start)} to {format_utc(end)}"
+    pending = [name for name, is_analyzed in response.analyzed_objectives.items() if not is_analyzed]
+    if not response.is_recording_analyzed:
+        pending.insert(0, f"the metrics of {response.node}")
+    pending_notes = [f"Not analyzed yet: {escape(format_names(pending))}."] if pending else []
+    if pending:
+        has_analyzed = response.is_recording_analyzed or any(response.analyzed_objectives.values())
+        empty_message = "nothing was found in the part that is analyzed" if has_analyzed else "nothing is analyzed yet"
     rows = table("id", "type", "metric", "node", "severity", "expected", "since", "until", "explained by")
     for anomaly in response.anomalies:
         expected = "yes" if anomaly.expected else "[red]no[/]"
@@ -161,7 +167,7 @@ def _show_incidents(start: float, end: float | None, node: str | None, peers: st
         notes.append(
             f"The objectives had too many anomalies, so some up to {format_utc(response.omitted_until)} are left out."
         )
-    _show_table_or_message(output, response, rows, empty_message, *notes)
+    _show_table_or_message(output, response, rows, empty_message, *pending_notes, *notes)
 
 
 def _no_anomalies_message(response: Anomalies, hours: float) -> str:
@@ -171,10 +177,6 @@ def _no_anomalies_message(response: Anomalies, hours: float) -> str:
     """
     if response.recorded_since is not None:
         seconds = max(0.0, response.now_ms / 1000 - response.recorded_since)
-        if seconds < _FIRST_ANALYSIS_SECONDS:
-            return (
-                f"no anomalies yet, but only {seconds:.0f} s are recorded: each minute is analyzed once it is complete"
-            )
         if seconds < hours * 3600:
             return f"no anomalies in the {seconds / 60:.0f} min recorded"
     return f"no anomalies in the last {hours:g} h"

@@ -2,13 +2,13 @@
 
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Final
+from typing import Final, get_args
 lazy import asyncio
 
 import click
 lazy from msgspec.structs import replace
 
-from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
+from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, ObjectiveUnit, PrometheusSource
 from raftchaos.cli.options import CommandGroup, client_options, header_option
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.objective_insights import findings_lines
@@ -158,13 +158,18 @@ def discover(
     "--kind",
     required=True,
     type=click.Choice([kind.value for kind in ObjectiveKind]),
-    help="What the query measures. This selects the types of anomaly and the share in the health score.",
+    help="What the query measures. This selects the types of anomaly.",
 )
 @click.option(
     "--below", type=float, metavar="LIMIT", help="Each series should stay below this number; reaching it is a breach."
 )
 @click.option(
     "--above", type=float, metavar="LIMIT", help="Each series should stay above this number; reaching it is a breach."
+)
+@click.option(
+    "--unit",
+    type=click.Choice([unit for unit in get_args(ObjectiveUnit) if unit]),
+    help="The unit of the query's values, if the names of its metrics do not tell it.",
 )
 @click.option("--alert-on-anomalies", is_flag=True, help="Raise an alert for anomalies too, not only for the limit.")
 @header_option
@@ -178,6 +183,7 @@ def add(
     kind: str,
     below: float | None,
     above: float | None,
+    unit: ObjectiveUnit | None,
     alert_on_anomalies: bool,
     headers: dict[str, str],
     secret_headers: tuple[str, ...],
@@ -199,6 +205,7 @@ def add(
         ),
         below=below,
         above=above,
+        unit=unit,
         alert_on_anomalies=alert_on_anomalies,
     )
     _validate_options(objective)

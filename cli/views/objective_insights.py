@@ -109,7 +109,7 @@ def analysis_parts(response: ObjectiveAnalysisResponse) -> list[RenderableType]:
     numbers = ("now", "trend per day", "in a day", "anomaly")
     rows = table("series", "state", "limit in", *numbers, right=numbers)
     for series in response.analysis.series:
-        rows.add_row(*_series_row(series, now))
+        rows.add_row(*_series_row(series, response.analysis.unit, now))
     parts: list[RenderableType] = [rows, *unknown_lines([summary])]
     if summary.left_out is not None:
         parts.append(left_out_line(summary.left_out))
@@ -120,9 +120,9 @@ def analysis_parts(response: ObjectiveAnalysisResponse) -> list[RenderableType]:
     return parts
 
 
-def _series_row(series: SeriesAnalysis, now: float) -> list[str]:
+def _series_row(series: SeriesAnalysis, unit: str, now: float) -> list[str]:
     def number(value: float | None) -> str:
-        return "" if value is None else format_quantity(value, "")
+        return "" if value is None else format_quantity(value, unit)
 
     seconds_to_limit = None if series.insight is None else series.insight.seconds_to_limit(now)
     return [
@@ -132,5 +132,11 @@ def _series_row(series: SeriesAnalysis, now: float) -> list[str]:
         number(series.current),
         number(None if series.trend_per_hour is None else 24 * series.trend_per_hour),
         number(next((point.value for point in series.outlook if point.seconds_ahead == _DAY), None)),
-        f"{series.anomaly_severity:.2f}" if series.anomaly_severity else "",
+        _anomaly_cell(series.anomaly_severity),
     ]
+
+
+def _anomaly_cell(severity: float | None) -> str:
+    if severity is None:
+        return "unknown"
+    return f"{severity:.2f}" if severity else ""

@@ -133,7 +133,7 @@ class AdvancedAnalyticsEngine:
     # ---- Anomalies
 
     def get_anomalies(self, since: float) -> list[Anomaly]:
-        """Return the anomalies that were open at `since` or later: unexpected ones first, then the most severe.
+        """Return the anomalies that were open at `since` or later, in the order of their `urgency`.
 
         Raises:
             UsageError: `since` is not a time in seconds since the epoch.
@@ -146,6 +146,11 @@ class AdvancedAnalyticsEngine:
     def analyzed_until(self) -> float:
         """The end of the last minute that was searched for anomalies."""
         return self._incident_detector.analyzed_until
+
+    @property
+    def has_analyzed(self) -> bool:
+        """Whether a minute has been searched for anomalies. Until then, it means nothing that none was found."""
+        return self.analyzed_until > self.analytics.start_time
 
     # ---- Trends and forecasts
 
@@ -387,7 +392,8 @@ class AdvancedAnalyticsEngine:
             measurements["availability"] = 0.0  # Requests are waiting, but none has completed.
         known_measurements = {name: value for name, value in measurements.items() if not math.isnan(value)}
         if known_measurements:
-            known_measurements["anomalies"] = self.max_severity(expected=False)
+            severity = self.max_severity(expected=False)
+            known_measurements["anomalies"] = severity if self.has_analyzed else math.nan
             known_measurements["slowdown"] = self.slowdown(proxy)
         return compute_health(self._incident_detector.node or "recording", known_measurements, proxy)
 

@@ -25,11 +25,11 @@ latency. An anomaly or a warning must confirm a slowdown. The warning comes at a
 Each proxy is scored by itself, and the node has the lowest of these scores. In a sum, the many calls to a cache would
 hide the failures of the service in front of it.
 
-The objectives that a node analyzes have a penalty for each kind, so that those that are met hide no other problem. They
-count only in the score that is shown, since it is chance which node analyzes them.
+Objectives do not count, since it is chance which node analyzes them.
 
-A node without traffic gets the score of its host. Its service may be dead, so that score is only shown, and never
-reported to probes or to the leader.
+A node without traffic gets the score of its host. Its weights are not rescaled, so that a busy host costs it about as
+much as a node with traffic. Its service may be dead, so that score is only shown, and never reported to probes or to
+the leader.
 
 `HealthTracker` computes a node's own score from its recent traffic, aggregated into *spans* of
 `limits.HEALTH_SAMPLE_SECONDS` seconds. The node reports the score of its newest span to the cluster's leader, which may
@@ -46,9 +46,7 @@ from typing import Annotated, Final, NamedTuple
 from msgspec import Meta
 
 from raftchaos.analytics.results.analyst_report import ProxyLatency
-from raftchaos.analytics.results.objectives import ObjectiveAnalysis
-from raftchaos.analytics.results.views import HealthFactor, HealthScore, InsightStatus
-from raftchaos.analytics.spec.objective import ObjectiveKind
+from raftchaos.analytics.results.views import HealthFactor, HealthScore
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.records.record import Count, Text
@@ -110,17 +108,6 @@ class ComponentScale:
         return (weight + self.penalty / 100.0) * (100.0 - self.points(value)) + (1.0 - weight) * 100.0 * fatal_fraction
 
 
-_OBJECTIVE_PENALTIES: Final = {
-    ObjectiveKind.ERRORS: 50.0,
-    ObjectiveKind.LATENCY: 30.0,
-    ObjectiveKind.SATURATION: 20.0,
-    ObjectiveKind.TRAFFIC: 20.0,
-}
-"""The points that a breach costs: twice the weight of the like component, so errors alone make a score unhealthy."""
-_AT_RISK: Final = 0.5  # The measurement of an objective that is about to be breached, or is anomalous throughout.
-OBJECTIVE_COMPONENTS: Final = {kind: f"objective_{kind}" for kind in ObjectiveKind}
-"""The name of the component for each kind of objective."""
-
 COMPONENT_SCALES: Final[Mapping[str, ComponentScale]] = {
     "availability": ComponentScale(
         30, 1.0, 0.95, "share of requests that got a complete response, whatever its status", 0.0
@@ -136,16 +123,6 @@ COMPONENT_SCALES: Final[Mapping[str, ComponentScale]] = {
     "revert": ComponentScale(
         5, 0.0, 1.0, "share of the faults that ended in the last hour whose first revert attempt failed"
     ),
-    **{
-        OBJECTIVE_COMPONENTS[kind]: ComponentScale(
-            0,
-            0.0,
-            1.0,
-            f"the node's worst objective for {kind}: 1 if it is breached, up to 0.5 if at risk",
-            penalty=penalty,
-        )
-        for kind, penalty in _OBJECTIVE_PENALTIES.items()
-    },
 }
 """The scale of each component, by name. The weights add up to 100."""
 
@@ -158,26 +135,6 @@ def slowdown_factor(latency_ms: float, usual_ms: float) -> float:
 def latency_factor(latency_ms: float, usual_ms: float) -> float:
     """Return the measurement of the component `latency`, or NaN if either latency is unknown."""
     return latency_ms / max(usual_ms, _MIN_USUAL_LATENCY_MS) if usual_ms > 0 else math.nan
-
-
-def objective_measurements(analyses: Iterable[ObjectiveAnalysis]) -> dict[str, float]:
-    """Return the measurement for each kind that the objectives have, which is NaN if all of its series are unknown."""
-    risks: dict[str, list[float]] = {}
-    for analysis in analyses:
-        risks_of_kind = risks.setdefault(OBJECTIVE_COMPONENTS[analysis.kind], [])
-        if analysis.insights:
-            risks_of_kind.append(_risk(analysis))
-    return {component: max(values, default=math.nan) for component, values in risks.items()}
-
-
-def _risk(analysis: ObjectiveAnalysis) -> float:
-    insights = analysis.insights
-    if any(insight.status is InsightStatus.BREACHED for insight in insights):
-        return 1.0
-    if any(insight.is_imminent for insight in insights):
-        return _AT_RISK
-    # Among hundreds of series, some always have an anomaly, so the worst one would say nothing.
-    return _AT_RISK * sum(series.anomaly_severity for series in analysis.series) / len(analysis.series)
 
 
 def lowest_health(scores: Iterable[HealthScore | None]) -> HealthScore | None:
@@ -198,9 +155,10 @@ def compute_health(target: str, measurements: Mapping[str, float], proxy: str | 
         KeyError: `measurements` names a component that does not exist.
     """
     values = {name: value for name, value in measurements.items() if not math.isnan(value)}
-    total_weight = sum(COMPONENT_SCALES[name].weight for name in values)
-    if not total_weight:
+    if not any(COMPONENT_SCALES[name].weight for name in values):
         return None
+    covers_service = any(name in values for name in SERVICE_COMPONENTS)
+    total_weight = sum(COMPONENT_SCALES[name].weight for name in (values if covers_service else COMPONENT_SCALES))
     points = {name: COMPONENT_SCALES[name].points(value) for name, value in values.items()}
     raw_losses = {
         name: COMPONENT_SCALES[name].loss(value, COMPONENT_SCALES[name].weight / total_weight)
@@ -218,14 +176,13 @@ def compute_health(target: str, measurements: Mapping[str, float], proxy: str | 
         )
         for name in values
     ]
-    expected = [name for name in COMPONENT_SCALES if name in measurements or name not in OBJECTIVE_COMPONENTS.values()]
     return HealthScore(
         target=target,
         score=(MAX_SCORE_HUNDREDTHS - sum(loss_hundredths.values())) / 100,
         factors=tuple(sorted(factors, key=lambda factor: (factor.impact, factor.component))),
-        unmeasured_components=tuple(name for name in expected if name not in values),
+        unmeasured_components=tuple(name for name in COMPONENT_SCALES if name not in values),
         proxy=proxy,
-        covers_service=any(name in values for name in SERVICE_COMPONENTS),
+        covers_service=covers_service,
     )
 
 

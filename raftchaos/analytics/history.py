@@ -15,7 +15,14 @@ from raftchaos.analytics.recording.buckets import retention_seconds
 from raftchaos.analytics.recording.faults import TimeRange
 from raftchaos.analytics.recording.recovery import AffectedPeriods
 from raftchaos.analytics.recording.store import ChaosAnalytics
-from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, proxy_of, storage_of, unit_of
+from raftchaos.analytics.results.recorded_metrics import (
+    EXHAUSTIBLE_RESOURCES,
+    PER_MINUTE,
+    base_name,
+    proxy_of,
+    storage_of,
+    unit_of,
+)
 from raftchaos.analytics.series import Series
 from raftchaos.common.schema.fault_type import ALL_STORAGE, Storage
 
@@ -29,6 +36,7 @@ _MIN_SPAN_BY_STEP: Final = {
     **{step: 45 * step for step in (60, 30, 10, 5, 1)},
 }
 """The steps to choose from, longest first, each with the span of readings above which it is chosen. Both in seconds."""
+_MIN_RESOURCE_STEP: Final = 10  # A peer reads its host this often, so shorter steps would look like gaps.
 _MAX_MISSING_SHARE: Final = 0.5
 """Models are fitted to the longest recent part of a series in which at most this share of the readings is missing."""
 
@@ -114,6 +122,8 @@ class History:
             series = self.read(metric, max(start, min(stored_since, end)), end, candidate_step)
             return usable_part(series)
 
+        if base_name(metric) in EXHAUSTIBLE_RESOURCES:
+            min_step = max(min_step, _MIN_RESOURCE_STEP)
         steps = [candidate_step for candidate_step in _MIN_SPAN_BY_STEP if candidate_step >= min_step]
         for candidate_step in steps:
             min_span = _MIN_SPAN_BY_STEP[candidate_step]

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Final, Literal
 from msgspec import Meta
 
 from raftchaos.analytics.results.recorded_metrics import is_recorded
-from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, PrometheusSource
+from raftchaos.analytics.spec.objective import Objective, ObjectiveKind, ObjectiveUnit, PrometheusSource
 from raftchaos.common import limits
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.base import Constraint, SpecModel
@@ -98,6 +98,9 @@ class ObjectiveEntry(PrometheusAccess):
     maximum: Annotated[QueryValue | None, "The highest possible value, such as 1 for a share. It caps forecasts."] = (
         None
     )
+    unit: Annotated[
+        ObjectiveUnit | None, "Unit of the query's values, for display; by default, that in the names of its metrics."
+    ] = None
     transient: Annotated[
         bool, "Whether series come and go, so that one may end without making the objective unknown; default false."
     ] = False
@@ -122,6 +125,7 @@ class ObjectiveEntry(PrometheusAccess):
             above=self.above,
             alert_on_anomalies=self.alert_on_anomalies,
             maximum=self.maximum,
+            unit=self.unit,
             is_transient=self.transient,
             is_countdown=self.countdown,
         )

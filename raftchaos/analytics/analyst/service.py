@@ -37,7 +37,7 @@ from raftchaos.analytics.analyst.protocol import (
 )
 from raftchaos.analytics.analyst.saved_warnings import load_warnings, save_warnings
 from raftchaos.analytics.analyst.statistics_process import Job, ModelFitter, StatisticsPool, StatisticsProcess
-from raftchaos.analytics.engine import AdvancedAnalyticsEngine
+from raftchaos.analytics.engine import LATENCY_METRICS, AdvancedAnalyticsEngine
 from raftchaos.analytics.insights.wording import worded_for
 from raftchaos.analytics.objectives.assigned import AssignedObjectives
 from raftchaos.analytics.objectives.messages import ObjectiveReadings, ObjectiveReport
@@ -45,7 +45,7 @@ from raftchaos.analytics.objectives.queries import ObjectiveQueries
 from raftchaos.analytics.recording import storage
 from raftchaos.analytics.results.analyst_report import AnalystReport, ProxyLatency
 from raftchaos.analytics.results.objectives import ObjectiveAnalysisResponse, select_series
-from raftchaos.analytics.results.recorded_metrics import base_name, metric_label
+from raftchaos.analytics.results.recorded_metrics import PER_MINUTE, base_name, metric_label, unit_of
 from raftchaos.analytics.results.views import (
     AnalyticsResponse,
     Anomalies,
@@ -75,6 +75,7 @@ The clock is normally read at least once per second.
 _MAX_FAILING_SECONDS: Final = 120.0  # An analyst whose analyses fail for longer than this reports that it is stuck.
 _MIN_PAUSE_SECONDS: Final = 60.0  # A new process costs about as much CPU time as a minute of waiting.
 _MAX_PAUSE_DURING_INCIDENT_SECONDS: Final = 600.0  # Only the analyst can close an incident.
+_HOUR_SECONDS: Final = 3600
 _MAX_REPORTED_ANOMALIES: Final = 20
 _MAX_OBJECTIVE_ANOMALIES: Final = 1000  # This many fit into the response to another peer.
 _FORECAST_ERROR_WINDOW: Final = 20
@@ -136,12 +137,9 @@ class AnalystService:
             has_overlap = paused_state is None and recorded_until <= clock.wall()
             self._record_observations(start.backlog, after=recorded_until if has_overlap else -math.inf)
         engine = self._engine
-        recording = self._recording
         common_fields = self._common_fields
         self._query_handlers: dict[str, Callable[..., AnalyticsResponse]] = {
-            "anomalies": lambda since: Anomalies(
-                anomalies=tuple(engine.get_anomalies(since)), recorded_since=recording.start_time, **common_fields()
-            ),
+            "anomalies": self._recorded_anomalies,
             "metrics": self._metrics,
             "series": lambda metric, **arguments: SeriesResponse(
                 series=self._source_of(metric).series(metric, **arguments), **common_fields()
@@ -337,7 +335,30 @@ class AnalystService:
 
     def _metrics(self) -> Metrics:
         names = tuple(self._recording.metrics())
-        return Metrics(metrics=names, labels={name: metric_label(name) for name in names}, **self._common_fields())
+        return Metrics(
+            metrics=names,
+            labels={name: metric_label(name) for name in names},
+            empty=tuple(name for name in names if not self._has_readings(name)),
+            **self._common_fields(),
+        )
+
+    def _has_readings(self, metric: str) -> bool:
+        """Return whether a metric has had a value. That of errors or latencies has if there were requests."""
+        name = base_name(metric)
+        if name in ("errors", "error_ratio", *LATENCY_METRICS):
+            metric = "requests" + metric.removeprefix(name)
+        present = self._recording.present
+        start = max(0.0, present - limits.DECOMPOSITION_SECONDS)
+        readings = self._recording.series(metric, start, present, _HOUR_SECONDS).readings
+        return bool(readings.any() if unit_of(metric) == PER_MINUTE else len(readings))
+
+    def _recorded_anomalies(self, since: float) -> Anomalies:
+        return Anomalies(
+            anomalies=tuple(self._engine.get_anomalies(since)),
+            recorded_since=self._recording.start_time,
+            is_recording_analyzed=self._engine.has_analyzed,
+            **self._common_fields(),
+        )
 
     def _accept(self, delivery: Delivery) -> QueryResult | QueryFailure:
         content = delivery.content
@@ -387,6 +408,7 @@ class AnalystService:
         omitted = latest_first[_MAX_OBJECTIVE_ANOMALIES:]
         return Anomalies(
             anomalies=tuple(latest_first[:_MAX_OBJECTIVE_ANOMALIES]),
+            analyzed_objectives={name: tracked.is_analyzed for name, tracked in self._objectives.objectives.items()},
             omitted_until=omitted[0].updated_at if omitted else None,
             **self._common_fields(),
         )
@@ -426,12 +448,13 @@ class AnalystService:
         self._fitter.advance(now)
         unexplained = [anomaly for anomaly in anomalies if not anomaly.expected]
         insights = self._engine.insights
+        has_analyzed = self._engine.has_analyzed
         # An error ratio of at most 1 means that the actual value was inside the forecast's 95% interval.
         error_ratios = [insight.error_ratio for insight in insights.past if insight.error_ratio is not None]
         return AnalystReport(
             anomalies=tuple((*key, count) for key, count in sorted(self._state.anomaly_counts.items())),
-            max_severity=self._engine.max_severity(),
-            max_unexpected_severity=self._engine.max_severity(expected=False),
+            max_severity=self._engine.max_severity() if has_analyzed else math.nan,
+            max_unexpected_severity=self._engine.max_severity(expected=False) if has_analyzed else math.nan,
             analyzed_until=self._engine.analyzed_until,
             unexplained_incidents=tuple(
                 (anomaly.opened_at, f"{anomaly.type} of {anomaly.metric}")

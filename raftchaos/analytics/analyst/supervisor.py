@@ -137,7 +137,6 @@ class AnalystProcess(ChildProcess):
         if self._is_restoring or self._report.insights or self._backlog.observations:
             self._should_run.set()
         else:
-            self._report = AnalystReport(max_severity=0.0, max_unexpected_severity=0.0)
             self._pause = Pause(seconds=_FIRST_FIT_SECONDS)
 
     @property

@@ -103,16 +103,13 @@ class IncidentTracker:
         return [self._close(key) for key, incident in list(self._open.items()) if incident.updated_at > now]
 
     def since(self, time: float) -> list[Anomaly]:
-        """Return the incidents that were open at `time` or later: unexpected ones first, then the most severe."""
+        """Return the incidents that were open at `time` or later, in the order of their `urgency`."""
         closed = [
             incident
             for incident in self._closed.values()
             if incident.closed_at is not None and incident.closed_at >= time
         ]
-        return sorted(
-            [*self._open.values(), *closed],
-            key=lambda incident: (incident.expected, -incident.severity, incident.opened_at),
-        )
+        return sorted([*self._open.values(), *closed], key=lambda incident: incident.urgency)
 
     def _incident_key(self, signal: Signal, node: str, service: str, *, is_expected: bool) -> tuple[str, ...]:
         """Return the key of the open incident to which a signal belongs, or a new key."""

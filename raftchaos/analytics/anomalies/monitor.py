@@ -61,6 +61,8 @@ class SeriesMonitor:
         self._above = above
         self._incidents: list[Anomaly] = []  # In order of their start.
         self._analyzed_until = -math.inf
+        self.has_searched = False
+        """Whether a series with enough readings has been analyzed. Until then, no incident means nothing."""
 
     def update(self, series: Series, faults: Sequence[KnownFault] = ()) -> bool:
         """Analyze the series, and return whether an incident has changed.
@@ -102,6 +104,7 @@ class SeriesMonitor:
         if self._kind is ObjectiveKind.SATURATION and (signal := self._exhaustion_signal(series, in_fault)):
             yield self._incident(signal, series.step, faults)
         if np.isfinite(series.values[~in_fault]).sum() >= MIN_READINGS:
+            self.has_searched = True
             for anomaly in find_anomalies(series, fault_periods):
                 if signal := self._deviation_signal(anomaly, series.step):
                     yield self._incident(signal, series.step, faults if anomaly.expected else ())

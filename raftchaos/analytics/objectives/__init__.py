@@ -6,6 +6,7 @@ other. Nothing here is saved, because Prometheus keeps the history.
 - `messages` defines the readings that the main process delivers, and the results that it gets back.
 - `readings` stores the readings of a series at two resolutions, and removes the periods of faults.
 - `exposure` decides which faults can have moved a series, and `hosts` compares the names of hosts for it.
+- `units` derives the unit of a query.
 - `objective_series` gives one series its readings, limits and anomalies.
 - `countdown` is the variant for the days until a date, which needs no model.
 - `assigned` holds all objectives, and retires the series that have ended.

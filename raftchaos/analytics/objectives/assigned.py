@@ -14,6 +14,7 @@ from raftchaos.analytics.objectives.countdown import CountdownSeries
 from raftchaos.analytics.objectives.messages import HISTORY_STEP, ObjectiveReadings, ObjectiveReport
 from raftchaos.analytics.objectives.objective_series import ObjectiveSeries, QueryState
 from raftchaos.analytics.objectives.readings import Readings
+from raftchaos.analytics.objectives.units import unit_of_objective
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.collection import LeftOutSeries
 from raftchaos.analytics.results.objectives import ObjectiveAnalysis, SeriesAnalysis, left_out_series, series_name
@@ -43,6 +44,11 @@ class TrackedObjective:
         self._series: dict[frozenset[tuple[str, str]], ObjectiveSeries] = {}
         self._ended_in_history: tuple[Lifetime, ...] = ()
         self._left_out: LeftOutSeries | None = None
+
+    @property
+    def is_analyzed(self) -> bool:
+        """Whether the objective has series, and all of them have been searched for anomalies."""
+        return bool(self.active_series) and all(series.is_analyzed for series in self.active_series)
 
     def redefine(self, objective: Objective) -> None:
         """Keep the readings for an objective with the same source, and discard what depends on its kind and limits."""
@@ -74,6 +80,7 @@ class TrackedObjective:
         return ObjectiveAnalysis(
             name=self.query.objective.name,
             kind=self.query.objective.kind,
+            unit=unit_of_objective(self.query.objective),
             series=_most_urgent_first([series.analysis for series in self.active_series]),
             anomalies=tuple(anomaly for series in self.active_series for anomaly in series.open_anomalies()),
             left_out=self._left_out,

@@ -22,6 +22,11 @@ class CountdownSeries(ObjectiveSeries):
     a breach says that harm is being done, and keeps experiments from starting.
     """
 
+    @property
+    def is_analyzed(self) -> bool:
+        """True, since there is nothing to search for."""
+        return True
+
     def subject(self) -> NoInsightReason:
         """Return a reason for not fitting the series, which is never shown."""
         return NoInsightReason.MODEL_PENDING

@@ -26,9 +26,10 @@ from raftchaos.analytics.insights.wording import with_wording
 from raftchaos.analytics.lifetimes import Lifetime
 from raftchaos.analytics.objectives.exposure import Exposure, exposure_of
 from raftchaos.analytics.objectives.readings import FaultPeriods, Readings, usable_part
+from raftchaos.analytics.objectives.units import unit_of_objective
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
-from raftchaos.analytics.results.objective_cascades import STEP_EVIDENCE
+from raftchaos.analytics.results.objective_cascades import LIMIT_EVIDENCE, LIMIT_REACHED_EVIDENCE, STEP_EVIDENCE
 from raftchaos.analytics.results.objectives import OUTLOOK_SECONDS, OutlookPoint, SeriesAnalysis
 from raftchaos.analytics.results.views import Anomaly, Insight, InsightStatus, Limit, NoInsightReason
 from raftchaos.analytics.series import Series
@@ -145,6 +146,11 @@ class ObjectiveSeries(TrackedSeries):
         """The periods in which faults can have moved the series."""
         return self._query.fault_periods(self._exposure)
 
+    @property
+    def is_analyzed(self) -> bool:
+        """Whether the series has been searched for anomalies."""
+        return self._monitor.has_searched
+
     def is_stale(self, now: float) -> bool:
         """Return whether the newest reading is too old to describe the present."""
         return now - self.readings.newest_at > _STALE_STEPS * self.readings.step + _COLLECTION_DELAY_SECONDS
@@ -181,7 +187,7 @@ class ObjectiveSeries(TrackedSeries):
             name=self.metric,
             label=self.metric,
             kind=self._query.objective.kind,
-            unit="",
+            unit=unit_of_objective(self._query.objective),
             bounds=(-math.inf if may_be_negative else 0.0, float(readings.max(initial=maximum))),
             objective=self._query.objective.name,
         )
@@ -194,13 +200,24 @@ class ObjectiveSeries(TrackedSeries):
         """
         anomalies = []
         for incident in self._monitor.since(since):
-            start = self._precise_starts.get(incident.opened_at)
-            if start is None:
-                anomalies.append(incident)
-            else:
-                evidence = {**incident.evidence, STEP_EVIDENCE: float(self.readings.step)}
-                anomalies.append(replace(incident, opened_at=start, evidence=evidence))
+            precise_start = self._precise_starts.get(incident.opened_at)
+            start = precise_start or incident.opened_at
+            evidence = {**incident.evidence, **self._limit_evidence(start, incident.closed_at or math.inf)}
+            if precise_start is not None:
+                evidence[STEP_EVIDENCE] = float(self.readings.step)
+            if unit := unit_of_objective(self._query.objective):
+                evidence["unit"] = unit
+            anomalies.append(replace(incident, opened_at=start, evidence=evidence))
         return anomalies
+
+    def _limit_evidence(self, start: float, end: float) -> dict[str, float]:
+        """Return the limit of a resource, and the first time from `start` to `end` at which it had reached that."""
+        if self._query.objective.kind is not ObjectiveKind.SATURATION or not self._limits:
+            return {}
+        limit = self._limits[0]  # Like the monitor, this prefers the upper one.
+        during = self.readings.since(start).between(start, end)
+        times = during.times[limit.direction * (during.values - limit.value) >= 0]
+        return {LIMIT_EVIDENCE: limit.value} | ({LIMIT_REACHED_EVIDENCE: float(times[0])} if len(times) else {})
 
     def open_anomalies(self) -> list[Anomaly]:
         """Return the anomalies that have not ended."""
@@ -256,7 +273,7 @@ class ObjectiveSeries(TrackedSeries):
             components=None if self.model is None else self.model.components_at(self.readings.newest_at, current),
             trend_per_hour=self.trend_per_hour,
             outlook=_outlook(self.result, now),
-            anomaly_severity=max(severities, default=0.0),
+            anomaly_severity=max(severities, default=0.0 if self.is_analyzed else None),
         )
 
     def _judge(self, now: float) -> Insight | NoInsightReason:

@@ -4,6 +4,8 @@ import math
 from collections.abc import Callable, Sequence
 from functools import partial
 
+import numpy as np
+
 from raftchaos.analytics.analyses import decompose_metric, forecast_metric
 from raftchaos.analytics.engine import MINUTE, to_metric_series
 from raftchaos.analytics.forecasts.decomposition import requested_periods
@@ -12,6 +14,7 @@ from raftchaos.analytics.history import recent_part
 from raftchaos.analytics.objectives.assigned import TrackedObjective
 from raftchaos.analytics.objectives.objective_series import ObjectiveSeries
 from raftchaos.analytics.objectives.readings import at_step, usable_part
+from raftchaos.analytics.results.metric_descriptor import MetricDescriptor
 from raftchaos.analytics.results.objectives import select_series
 from raftchaos.analytics.results.views import Decomposition, Forecast, MetricSeries, Trend
 from raftchaos.analytics.series import Series
@@ -23,7 +26,7 @@ class ObjectiveQueries:
     """The counterparts of the methods of `AdvancedAnalyticsEngine` with the same names, for one objective.
 
     A `metric` needs only as many labels as select one series. All methods raise NotFound if it selects none, and
-    UsageError if it selects several. The analyses also raise UsageError if the series is stale or too short.
+    UsageError if it selects several. The analyses also raise it for a short series, and a forecast for a stale one.
     """
 
     def __init__(self, objective: TrackedObjective) -> None:
@@ -43,7 +46,14 @@ class ObjectiveQueries:
         series = self._fault_free(tracked, -math.inf, end, step)
         if series.between(start, end).reading_count < MIN_READINGS:
             series = self._fault_free(tracked, start, end, step)
-        return partial(find_trend, series, tracked.metric, requested_periods(series, periods), start)
+        return partial(
+            find_trend,
+            series,
+            tracked.metric,
+            requested_periods(series, periods),
+            start,
+            unit=tracked.descriptor().unit,
+        )
 
     def plan_decomposition(
         self, metric: str, start: float, end: float, step: int | None = None, periods: Sequence[float] = ()
@@ -51,6 +61,8 @@ class ObjectiveQueries:
         """Return a function that splits the series into trend, seasons and remainder."""
         tracked = self._find(metric)
         series = self._fault_free(tracked, start, end, step)
+        if self._objective.query.objective.is_countdown:
+            return partial(_decompose_countdown, tracked.descriptor(), series)
         raw = at_step(tracked.readings.since(start).between(start, end), int(series.step))
         faults = sorted(
             (fault.start, end if fault.end is None else fault.end)
@@ -75,6 +87,12 @@ class ObjectiveQueries:
     ) -> Callable[[], Forecast]:
         """Return a function that forecasts the `horizon` minutes after `end`."""
         tracked = self._find(metric)
+        if tracked.is_stale(end):
+            age_minutes = (end - tracked.readings.newest_at) / MINUTE
+            raise UsageError(
+                f"{tracked.metric} is stale: its last reading is {age_minutes:.0f} minutes old",
+                hint="`raftchaos analytics insights` says why",
+            )
         series = self._fault_free(tracked, start, end, step)
         return partial(forecast_metric, tracked.descriptor(), series, end, horizon * MINUTE, periods, tracked.limits)
 
@@ -90,12 +108,6 @@ class ObjectiveQueries:
     def _fault_free(self, tracked: ObjectiveSeries, start: float, end: float, step: int | None) -> Series:
         if not self._objective.query.history_count:
             raise UsageError(f"the history of {tracked.metric} is still being fetched", hint="try again in a minute")
-        if tracked.is_stale(end):
-            age_minutes = (end - tracked.readings.newest_at) / MINUTE
-            raise UsageError(
-                f"{tracked.metric} is stale: its last reading is {age_minutes:.0f} minutes old",
-                hint="`raftchaos analytics insights` says why",
-            )
         raw = tracked.readings.since(start).between(start, end)
         fault_free = tracked.fault_periods.removed_from(raw)
         series = usable_part(fault_free) if step is None else recent_part(at_step(fault_free, step))
@@ -107,3 +119,19 @@ class ObjectiveQueries:
                 "otherwise, use a longer time range or a shorter step",
             )
         return series
+
+
+def _decompose_countdown(metric: MetricDescriptor, series: Series) -> Decomposition:
+    """Return a countdown as its own trend. A search for seasons would find only the rounding of its readings."""
+    observed = series.optional_values()
+    trend = np.interp(series.times, series.times[np.isfinite(series.values)], series.readings)
+    return Decomposition(
+        metric=metric.name,
+        start=float(series.times[0]),
+        step_seconds=series.step,
+        observed=observed,
+        trend=tuple(trend.tolist()),
+        seasons=(),
+        remainder=tuple(None if value is None else 0.0 for value in observed),
+        unit=metric.unit,
+    )

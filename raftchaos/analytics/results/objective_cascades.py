@@ -4,6 +4,8 @@ A cascade is a chain of three or more objectives, each of which degrades while t
 at least one step later. Among a thousand series, such chains also form by chance. A chain therefore counts only if
 the other incidents that are as long and as severe are too rare to form it, taken as a Poisson process (a scan
 statistic: J. Naus, JASA 60, 1965). Its order suggests a cause, but does not prove one.
+
+A resource harms nobody while it fills, so it is degraded only from the time at which it has reached its limit.
 """
 
 import hashlib
@@ -12,10 +14,15 @@ import math
 from collections.abc import Iterable, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.analytics.results.views import Anomaly, AnomalyType
 
 STEP_EVIDENCE: Final = "stepSeconds"
 """The key of the evidence that gives the precision of an incident's start. Only those of objectives have it."""
+LIMIT_EVIDENCE: Final = "limit"
+LIMIT_REACHED_EVIDENCE: Final = "limitReachedAt"
+"""The keys of the evidence about a resource with a limit. The second is missing while the resource is within it."""
 CASCADE_ACTIONS: Final = (
     "start with the first service of the path",
     "shed load or open circuit breakers between the first two services of the path",
@@ -37,7 +44,7 @@ def find_cascades(anomalies: Iterable[Anomaly]) -> list[Anomaly]:
     """
     # The incidents come from several peers, and have no counts of requests. Only their times are left as evidence, so
     # the more incidents there are, the longer or more severe a chain must be.
-    incidents = [anomaly for anomaly in anomalies if STEP_EVIDENCE in anomaly.evidence]
+    incidents = list(filter(None, map(_as_degradation, anomalies)))
     if not incidents:
         return []
     incidents.sort(key=lambda incident: (incident.opened_at, -incident.updated_at, incident.metric))
@@ -57,6 +64,17 @@ def find_cascades(anomalies: Iterable[Anomaly]) -> list[Anomaly]:
             if _chance_chains_per_day(chain, onsets_per_second) <= _MAX_CHANCE_CHAINS_PER_DAY:
                 chains.append(chain)
     return [_cascade(chain) for chain in chains]
+
+
+def _as_degradation(anomaly: Anomaly) -> Anomaly | None:
+    """Return the part of an objective's incident that can have affected others, if there is one."""
+    if STEP_EVIDENCE not in anomaly.evidence:
+        return None
+    if LIMIT_REACHED_EVIDENCE in anomaly.evidence:
+        reached_at = float(anomaly.evidence[LIMIT_REACHED_EVIDENCE])
+        is_sudden = reached_at - anomaly.opened_at <= float(anomaly.evidence[STEP_EVIDENCE])
+        return anomaly if is_sudden else replace(anomaly, opened_at=reached_at)
+    return None if LIMIT_EVIDENCE in anomaly.evidence else anomaly
 
 
 def _start(incident: Anomaly) -> float:
@@ -117,7 +135,8 @@ def _cascade(chain: Sequence[Anomaly]) -> Anomaly:
     ]
     is_expected = all(link.expected for link in chain)
     causes = {cause for link in chain for cause in link.explained_by}
-    updated_at = max(link.updated_at for link in chain)
+    # One incident that outlasts all others is no cascade any more.
+    last_but_one = sorted(chain, key=lambda link: (link.closed_at is None, link.updated_at))[-2]
     return Anomaly(
         id=hashlib.sha256(f"cascade {first.id}".encode()).hexdigest()[:16],
         type=AnomalyType.CASCADING_FAILURE,
@@ -125,8 +144,8 @@ def _cascade(chain: Sequence[Anomaly]) -> Anomaly:
         node=first.node,
         service=first.service,
         opened_at=first.opened_at,
-        updated_at=updated_at,
-        closed_at=None if any(link.closed_at is None for link in chain) else updated_at,
+        updated_at=last_but_one.updated_at,
+        closed_at=last_but_one.closed_at,
         severity=1 - 1 / len(chain),
         expected=is_expected,
         explained_by=tuple(sorted(causes)) if is_expected else (),

@@ -65,8 +65,8 @@ class SeriesAnalysis(ApiObject, frozen=True, kw_only=True):
     """
     outlook: tuple[OutlookPoint, ...] = ()
     """The forecasts for an hour, a day and a week ahead, as far as the history supports them."""
-    anomaly_severity: float = 0.0
-    """The highest severity among the open anomalies that no fault explains, from 0 to 1."""
+    anomaly_severity: float | None = None
+    """The highest severity among the open anomalies that no fault explains, from 0 to 1, or null before a search."""
 
     @property
     def is_stale(self) -> bool:
@@ -79,6 +79,8 @@ class ObjectiveAnalysis(ApiObject, frozen=True, kw_only=True):
 
     name: str
     kind: ObjectiveKind
+    unit: str = ""
+    """The unit of all values, as in `Decomposition`."""
     series: tuple[SeriesAnalysis, ...]
     """The series with a warning, most urgent first, then those whose state is unknown, and then the others."""
     anomalies: tuple[Anomaly, ...] = ()

@@ -64,6 +64,7 @@ _RESOURCES: Final[dict[str, Resource]] = {
     "disk_percent": "disk",
     "inode_percent": "disk",
 }
+_BYTE_UNITS: Final = ("B", "kB", "MB", "GB", "TB", "PB")
 _FILTERED_METRIC: Final = re.compile(r'(\w+)\{(\w+)="(.*)"\}', re.DOTALL)
 PER_MINUTE: Final = "per minute"
 """The unit in which analyses report counts, whatever their step."""
@@ -176,6 +177,11 @@ def format_quantity(value: float, unit: str) -> str:
     """Format a value with its unit, such as `2,840 ms`. A ratio is shown as a percentage."""
     if unit == "ratio":
         return format_quantity(100 * value, "%")
+    if unit == "s" and 0 < abs(value) < 1:
+        return format_quantity(1000 * value, "ms")
+    if unit.startswith("bytes") and math.isfinite(value):
+        exponent = min(len(_BYTE_UNITS) - 1, int(math.log10(max(1.0, abs(value)))) // 3)
+        return f"{format_number(value / 1000**exponent)} {unit.replace('bytes', _BYTE_UNITS[exponent])}"
     if not unit and abs(value) < 1000:
         # Without a unit, the scale is unknown, and 0.9995 may be quite different from 1.
         return f"{value:z.4g}"

@@ -75,13 +75,22 @@ class Anomaly(ApiObject, frozen=True):
     actions: tuple[str, ...] = ()
     """Suggestions for what to investigate first."""
 
+    @property
+    def urgency(self) -> tuple[bool, bool, float, float]:
+        """The key by which anomalies are listed: unexplained ones first, then open ones, and then the most severe."""
+        return self.expected, self.closed_at is not None, -self.severity, self.opened_at
+
 
 class Anomalies(AnalyticsResponse, frozen=True, kw_only=True):
-    """A list of anomalies. Those that no fault explains come first; within each group, the most severe come first."""
+    """A list of anomalies. Those that no fault explains come first, then the open ones, and then the most severe."""
 
     anomalies: tuple[Anomaly, ...]
     recorded_since: float | None = None
-    """The start of the recording. If the list is empty, nothing unusual has happened since then."""
+    """The start of the recording."""
+    is_recording_analyzed: bool = True
+    """Whether a minute of the recording has been analyzed. Until then, an empty list says nothing about it."""
+    analyzed_objectives: dict[str, bool] = field(default_factory=dict)
+    """For each objective, whether all its series have been searched for anomalies."""
     omitted_until: float | None = None
     """If the objectives had too many anomalies to list, the time up to which some are left out."""
     unchecked_nodes: tuple[UncheckedNode, ...] = ()
@@ -97,6 +106,8 @@ class Metrics(AnalyticsResponse, frozen=True, kw_only=True):
     metrics: tuple[str, ...]
     labels: dict[str, str] = field(default_factory=dict)
     """The name of each metric for readers, such as `p95 latency of GET /cart`."""
+    empty: tuple[str, ...] = ()
+    """The metrics that have had no readings, or that count something that has not happened."""
 
 
 class MetricSeries(ApiObject, frozen=True):
@@ -198,7 +209,7 @@ class Decomposition(ApiObject, frozen=True):
     """The part of each value that the trend and the seasons do not explain, with null where nothing was recorded."""
     notes: tuple[str, ...] = ()
     unit: str = ""
-    """The unit of the values, if it is known: `ms`, `s`, `%`, `ratio`, `files` or `per minute`."""
+    """The unit of the values, if it is known: `ms`, `s`, `%`, `ratio`, `bytes`, `files`, `days`, or a rate."""
     fault_periods: tuple[tuple[float, float], ...] = ()
     """The start and end of each period that injected faults affected. Trend and seasons are estimated without them."""
     times: tuple[float, ...] | None = None
@@ -641,9 +652,9 @@ class HealthFactor(ApiObject, frozen=True):
     points: float
     """The score of this component, from 0 to 100."""
     weight: float
-    """The component's share of the health score, from 0 to 1, after unknown components are excluded.
+    """The component's share of the health score, from 0 to 1. With traffic, the unknown components have no share.
 
-    It is 0 for `slowdown` and for objectives, which subtract points but never add any.
+    It is 0 for `slowdown`, which subtracts points but never adds any.
     """
     impact: float
     """The change that this component makes to a perfect score of 100: zero or negative, rounded to hundredths."""

@@ -1,7 +1,7 @@
 """An objective: a metric that the peers forecast, and optionally the limits within which it should stay."""
 
 from enum import StrEnum
-from typing import Any, Final
+from typing import Any, Final, Literal
 
 from msgspec import field
 
@@ -9,6 +9,9 @@ from raftchaos.common.records.record import Finite, Record
 
 DAY_SECONDS: Final = 86_400
 """The unit of a countdown."""
+
+ObjectiveUnit = Literal["s", "ms", "bytes", "ratio", "%", "per second", "bytes per second", ""]
+"""The units that an objective can have. A `ratio` is shown as a percentage, and the empty string as a plain number."""
 
 
 class ObjectiveKind(StrEnum):
@@ -77,6 +80,9 @@ class Objective(Record, frozen=True, kw_only=True, omit_defaults=True):
     Such a series falls by one each day, so it needs neither a history nor a forecast. Its only limit is `above`,
     the number of days at which its warning begins.
     """
+
+    unit: ObjectiveUnit | None = None
+    """The unit of the query's values, or None if it follows from the names of its metrics."""
 
     @property
     def limits(self) -> dict[str, float]:

@@ -45,9 +45,7 @@ async def anomalies(context: Context, request: web.Request) -> web.StreamRespons
     services = context.services
     since = _time_parameter(request, "since", context.clock.wall() - _HOUR_SECONDS)
     recorded = msgspec.json.decode(await services.analyst.query("anomalies", since=since), type=Anomalies)
-    return json_response(
-        await with_objective_anomalies(services, recorded, since, ask_others="node" not in request.query)
-    )
+    return json_response(await with_objective_anomalies(services, recorded, since, is_own_only="node" in request.query))
 
 
 async def objective_anomalies(context: Context, request: web.Request) -> web.StreamResponse:

@@ -88,7 +88,7 @@ def _objective_values(series: SeriesAnalysis, now: float, *, alert_on_anomalies:
     if series.blind_since is not None:
         yield _blind_value(series.blind_since, now)
     yield from _model_values(series.components, series.trend_per_hour)
-    if not series.is_stale:
+    if series.anomaly_severity is not None:
         yield _Value(
             "raftchaos_anomaly_severity", series.anomaly_severity, ("true" if alert_on_anomalies else "false",)
         )

@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
-from raftchaos.analytics.health import MAX_HEALTH_SAMPLES, HealthReading, HealthTracker, objective_measurements
+from raftchaos.analytics.health import MAX_HEALTH_SAMPLES, HealthReading, HealthTracker
 from raftchaos.analytics.recording.host_metrics import HostSampler
 from raftchaos.analytics.results.analyst_report import ProxyLatency
 from raftchaos.analytics.results.recorded_metrics import FULL_PERCENT
@@ -92,8 +92,6 @@ class NodeHealth:
         inputs = self._non_traffic_inputs()
         utilization = self._host_utilization()
         inputs["saturation"] = max(utilization.values(), default=math.nan)
-        if not exclude_faults:
-            inputs |= objective_measurements(self._analyst.objectives.values())
         health = spans.score(self._latencies, inputs)
         if health is None or not utilization:
             return health

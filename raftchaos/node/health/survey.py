@@ -119,6 +119,8 @@ class Survey:
             summary = ObjectiveSummary(name=stored.name, node=stored.node)
             if stored.node is not None:
                 summary = reported.get((stored.node, stored.name), summary)
+            held_count = sum(warning.objective == stored.name for warning in self.last_warnings)
+            summary = replace(summary, warning_count=max(summary.warning_count, held_count))
             state = self.collection_state(stored)
             if state.status is not CollectionStatus.OK or not summary.series_count:
                 summary = replace(summary, problem=state.problem or "its readings are being fetched")

@@ -124,12 +124,12 @@ def test_the_command_line_shows_what_a_peer_found(cluster: Cluster, shop: Shop) 
     )
     for arguments, expected in (
         (("health",), "of 100"),
-        (("anomalies",), "no anomalies"),
         (("insights",), "needs about six minutes"),
     ):
         process = peer.cli("analytics", *arguments)
         assert process.returncode == 0, process.stderr
         assert expected in process.stdout, arguments
+    wait_until(lambda: "no anomalies" in peer.cli("analytics", "anomalies").stdout, 120, "a minute is analyzed", 5)
 
 
 def test_the_impact_of_a_sampled_fault_is_measured_against_its_control_group(cluster: Cluster, shop: Shop) -> None:

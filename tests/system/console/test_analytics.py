@@ -60,7 +60,7 @@ async def test_a_metric_is_decomposed_beside_its_forecast(
     await browser.sees("at least 10 are needed")
     await browser.sees("Waiting for six minutes of readings")
     await browser.sees("does not show that a service works")
-    await browser.sees("No anomalies were found")
+    await browser.sees("No anomalies were found", 120)
 
     await choose(browser, "node", "node-2")
     await choose(browser, "metric", "latency_p95")

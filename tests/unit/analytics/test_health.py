@@ -110,3 +110,9 @@ def test_the_factors_add_up_to_the_score_exactly(measured: dict[str, float]) -> 
     assert round(100 * health.score) == 10_000 + sum(round(100 * factor.impact) for factor in health.factors)
     assert 0 <= health.score <= 100
     assert [factor.impact for factor in health.factors] == sorted(factor.impact for factor in health.factors)
+
+
+def test_a_busy_host_costs_about_the_same_with_and_without_traffic() -> None:
+    host = {"saturation": 1.0, "anomalies": 0.0}
+    traffic = {"availability": 1.0, "errors": 0.0, "latency": 1.0, "waiting": 0.0}
+    assert compute_health("a", host).score == pytest.approx(compute_health("b", host | traffic).score, abs=1)

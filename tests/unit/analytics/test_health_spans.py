@@ -5,7 +5,6 @@ import pytest
 from raftchaos.analytics.health import (
     COMPONENT_SCALES,
     MAX_HEALTH_SAMPLES,
-    OBJECTIVE_COMPONENTS,
     HealthReading,
     HealthTracker,
 )
@@ -82,7 +81,7 @@ def test_a_score_without_requests_covers_no_service_and_is_not_reported() -> Non
     health = tracker.score(USUAL, OTHERS)
     assert health is not None
     assert not health.covers_service
-    assert set(health.unmeasured_components) == set(COMPONENT_SCALES) - {"saturation", *OBJECTIVE_COMPONENTS.values()}
+    assert set(health.unmeasured_components) == set(COMPONENT_SCALES) - {"saturation"}
 
 
 def test_a_hanging_service_is_unhealthy_although_no_request_fails() -> None:

@@ -123,3 +123,11 @@ def test_a_fault_is_left_out_only_of_the_resources_that_it_can_move() -> None:
     for history in (engine.history(), restored.history()):
         metrics = ("cpu_percent", "memory_percent", "disk_percent")
         assert [history.read(metric, START, START + 900, 60).reading_count for metric in metrics] == [8, 13, 15]
+
+
+def test_a_resource_is_not_read_in_shorter_steps_than_it_was_recorded() -> None:
+    recording = ChaosAnalytics()
+    for second in range(0, 400, 10):
+        recording.record_reading(START + second, disk_percent=30)
+    series = History(recording).prepare("disk_percent", START, START + 400)
+    assert series.reading_count == len(series)

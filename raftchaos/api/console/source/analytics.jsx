@@ -36,7 +36,7 @@ export function Analytics({ name }) {
   // This is fetched only once, so that the page does not change its node while someone reads it.
   const { data: status } = useQuery("/status", { seconds: Infinity, events: false });
   const { data: cluster } = useQuery("/nodes");
-  const node = chosenNode || (status?.warnings?.[0].node ?? status?.name);
+  const node = chosenNode || (status?.warnings?.find(({ objective }) => !objective)?.node ?? status?.name);
   const { data: findings, problem: findingsProblem } = useFindings("insights", node);
   const metricInTrouble = findings?.insights.find((insight) => insight.status !== "ok")?.metric;
   const metric = chosenMetric || (metricInTrouble ?? DEFAULT_METRIC);
@@ -71,7 +71,7 @@ export function Analytics({ name }) {
               <Dropdown
                 label="Metric"
                 value={metric}
-                options={recorded?.metrics ?? []}
+                options={recorded?.metrics.filter((option) => !recorded.empty?.includes(option)) ?? []}
                 formatOption={(option) => formatMetric(option, labels)}
                 groupOptions={groupMetrics}
                 onChange={(metric) => choose(node, metric)}

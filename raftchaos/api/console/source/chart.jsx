@@ -1,7 +1,7 @@
 // A time series chart, drawn by uPlot in the colors of the page.
 import { useEffect, useRef } from "preact/hooks";
 import uPlot from "uplot";
-import { formatDayAndTime, formatNumber, formatQuantity, formatTick, formatTime } from "./format.js";
+import { formatDayAndTime, formatMinute, formatNumber, formatQuantity, formatTick, formatTime } from "./format.js";
 
 const DEFAULT_HEIGHT_PX = 120;
 const TIME_AXIS_PX = 26;
@@ -12,6 +12,8 @@ const widthOfValueAxis = (labels) =>
   Math.max(WIDE_VALUE_AXIS_PX, ...labels.map((label) => DIGIT_PX * (label.length + 1)));
 // An axis has a margin above the highest value, which gets no label if no value can lie there.
 const MAX_VALUES = { "%": 100, ratio: 1 };
+// An arrow key crosses a chart in at most this many steps.
+const KEYBOARD_STEPS = 60;
 const SECONDS_PER_DAY = 86_400;
 // In console.css, .track and the slider leave the same space on their right.
 const VALUE_AXIS_PX = 44;
@@ -32,7 +34,7 @@ function isolatedIndexes(plot, seriesIndex) {
  * - `markerTime`, if given, is marked with a dashed vertical line.
  * - `bands` are `[upper, lower]` indexes into `lines`. The area between the two lines is filled.
  * - The value axis starts at 0, unless `fitToValues` is set. Its labels then have the `unit`.
- * - `cursorIndex` is an index into `times`, or null. `onCursorMove` receives the same for the pointer's position.
+ * - `cursorIndex` is an index into `times`, or null. `onCursorMove` receives the same for the pointer or the keys.
  */
 export function Chart({
   label,
@@ -83,7 +85,18 @@ export function Chart({
     const left = cursorIndex == null ? -10 : plotRef.current.valToPos(times[cursorIndex], "x");
     plotRef.current.setCursor({ left, top: -10 }, false);
   }, [cursorIndex]);
-  return <div class="chart" ref={containerRef} role="img" aria-label={label} />;
+  const moveCursor = (event) => {
+    const last = times.length - 1;
+    const index = cursorIndex ?? last;
+    const stride = Math.ceil(times.length / KEYBOARD_STEPS);
+    const target = { ArrowLeft: index - stride, ArrowRight: index + stride, Home: 0, End: last }[event.key];
+    if (target === undefined) return;
+    event.preventDefault();
+    onCursorMove(Math.max(0, Math.min(last, target)));
+  };
+  // The charts of a task share a slider instead.
+  const keyboardProps = fitToValues && { tabIndex: 0, onKeyDown: moveCursor, onBlur: () => onCursorMove(null) };
+  return <div class="chart" ref={containerRef} role="img" aria-label={label} {...keyboardProps} />;
 }
 
 /** The legend of a chart. Its `entries` are `[label, kind, value]`. */
@@ -108,8 +121,11 @@ function plotOptions(container, latestProps, { showTimeAxis, height, bands, fitT
   const colour = (name) => style.getPropertyValue(`--${name}`);
   const axisStyle = { stroke: colour("soft"), font: `11px ${style.fontFamily}`, ticks: { show: false } };
   const grid = { stroke: colour("line"), width: 1 };
-  const timeLabel = (ms) =>
-    latestProps.current.to - latestProps.current.from > SECONDS_PER_DAY ? formatDayAndTime(ms) : formatTime(ms);
+  const showsDays = () => latestProps.current.to - latestProps.current.from > SECONDS_PER_DAY;
+  const timeLabel = (ms) => {
+    if (showsDays()) return formatDayAndTime(ms);
+    return fitToValues && ms % 60_000 === 0 ? formatMinute(ms) : formatTime(ms);
+  };
   const drawShadedSpans = (plot) => {
     plot.ctx.save();
     plot.ctx.fillStyle = colour("shade");
@@ -158,9 +174,9 @@ function plotOptions(container, latestProps, { showTimeAxis, height, bands, fitT
         show: showTimeAxis,
         size: TIME_AXIS_PX,
         grid: { show: false },
-        space: fitToValues ? 120 : 90,
+        space: () => (fitToValues && !showsDays() ? 56 : 90),
         values: (plot, ticks) =>
-          ticks.map((tick) => (isNearEdge(plot, tick, fitToValues ? 56 : 24) ? "" : timeLabel(tick * 1000))),
+          ticks.map((tick) => (isNearEdge(plot, tick, showsDays() ? 40 : 24) ? "" : timeLabel(tick * 1000))),
       },
       {
         ...axisStyle,

@@ -262,3 +262,6 @@ export const Loading = ({ problem }) =>
       Loading…
     </p>
   );
+
+/** The media query for the width up to which console.css has its layout for phones. */
+export const NARROW_SCREEN = "(max-width: 760px)";

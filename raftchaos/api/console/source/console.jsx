@@ -82,7 +82,11 @@ function Console() {
   }, []);
   if (!session) return problem && <SignIn onSignedIn={setSession} problem={problem} />;
   const signOut = async () => {
-    if (hasConsoleSession()) await request("/session", { method: "DELETE" });
+    if (hasConsoleSession())
+      await request("/session", { method: "DELETE" }).catch((failure) => {
+        // A session ends with the `raftchaos console` that holds it.
+        if (failure.status) throw failure;
+      });
     clearCredential();
     showSignIn(new ApiError(401, { detail: "you have signed out", code: "left" }));
   };
@@ -118,9 +122,12 @@ function Shell({ onSignOut }) {
   // Without a quorum, every fault is reverted when its lease expires.
   const lacksQuorum = status?.stale && !status.quorum.hasQuorum;
   const staleSinceMs = status?.stale ? status.lastQuorumContactMs : problem ? atMs : 0;
+  // `raftchaos console` tries all peers, but the page of a peer can ask only that one.
+  const silentPeer = problem && !hasConsoleSession() ? status?.name : undefined;
+  const { data: cluster } = useQuery(!hasConsoleSession() && "/nodes", { seconds: 60, events: false });
   const isLive = isStreamOpen && reach === MAJORITY;
   return (
-    <Connectivity.Provider value={{ reach, staleSinceMs, lacksQuorum }}>
+    <Connectivity.Provider value={{ reach, staleSinceMs, lacksQuorum, silentPeer }}>
       <a class="skip" href="#main" onClick={skipToMain}>
         Skip to the page
       </a>
@@ -147,6 +154,8 @@ function Shell({ onSignOut }) {
         <StaleDataBanner
           status={status}
           connectionProblem={problem}
+          silentPeer={silentPeer}
+          nodes={cluster?.nodes}
           lacksQuorum={lacksQuorum && !problem}
           staleSinceMs={staleSinceMs}
         />
@@ -221,11 +230,13 @@ function HaltButton({ userName, halted }) {
 }
 
 /** A banner for data that may be out of date. It says since when, and what happens to the faults meanwhile. */
-function StaleDataBanner({ status, connectionProblem, lacksQuorum, staleSinceMs }) {
+function StaleDataBanner({ status, connectionProblem, silentPeer, nodes = [], lacksQuorum, staleSinceMs }) {
   let headline;
-  if (connectionProblem) headline = "no peer responds";
+  if (silentPeer) headline = `the peer ${silentPeer} does not respond`;
+  else if (connectionProblem) headline = "no peer responds";
   else if (lacksQuorum) headline = `this peer, ${status.name}, cannot reach a majority`;
   else headline = status.staleReason;
+  const otherNodes = nodes.filter(({ name, role }) => silentPeer && name !== silentPeer && role === "voter");
   const localFaults = status?.activeFaults.length ? "some are still active" : "none is active";
   return (
     <aside class="notice" aria-label="Connection">
@@ -240,6 +251,19 @@ function StaleDataBanner({ status, connectionProblem, lacksQuorum, staleSinceMs 
         {lacksQuorum &&
           `Nothing can start here, and this peer reverts its faults: ${localFaults} at ${status.name}. Peers that have a majority continue.`}
       </p>
+      {otherNodes.length > 0 && (
+        <p>
+          The other voters serve this page too:{" "}
+          {otherNodes.map(({ name, apiAddress }, index) => (
+            <span key={name}>
+              {index > 0 && ", "}
+              <a href={`${location.protocol}//${apiAddress}${location.pathname}${location.hash}`}>
+                {name} at {apiAddress}
+              </a>
+            </span>
+          ))}
+        </p>
+      )}
       {lacksQuorum && <p class="soft">{capitalize(status.staleReason)}.</p>}
     </aside>
   );

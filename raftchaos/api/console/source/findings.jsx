@@ -5,7 +5,6 @@ import { Card, Loading, ProblemAlert, RelativeTime, StateBadge, Table } from "./
 import {
   capitalize,
   formatCount,
-  formatDuration,
   formatMetric,
   formatNames,
   formatNumber,
@@ -13,7 +12,7 @@ import {
   formatRelativeTime,
   parseMetric,
 } from "./format.js";
-import { InsightLine, objectiveOf } from "./warnings.jsx";
+import { InsightLine, chartsAddress, objectiveOf } from "./warnings.jsx";
 
 export const POLLED = { seconds: 10, events: false };
 
@@ -81,7 +80,7 @@ const insightColumns = (labels, nowMs) => [
 
 export const Insights = ({ node, labels }) => (
   <AnalyticsCard name="insights" title="Warnings and forecasts" node={node}>
-    {({ insights, missing = {}, nowMs }) => (
+    {({ insights, missing = {}, warnings = [], objectives = [], nowMs }) => (
       <>
         {insights
           .filter(({ status }) => status !== "ok")
@@ -93,7 +92,7 @@ export const Insights = ({ node, labels }) => (
           columns={insightColumns(labels, nowMs)}
           rows={insights}
           rowKey={({ metric }) => metric}
-          emptyMessage="No forecasts yet."
+          emptyMessage={`No forecasts yet for the host and the proxies of ${node}.`}
         />
         {[...new Set(Object.values(missing))].map((reason) => (
           <p key={reason} class="soft hint">
@@ -105,6 +104,19 @@ export const Insights = ({ node, labels }) => (
             .
           </p>
         ))}
+        {objectives.length > 0 && (
+          <p class="soft hint">
+            {node} also analyzes these <a href="#/objectives">objectives</a>, which do not count for its health:{" "}
+            {formatNames(objectives.map(({ name }) => name))}.
+          </p>
+        )}
+        {warnings
+          .filter(({ objective }) => objective)
+          .map((warning) => (
+            <InsightLine key={warning.metric} insight={warning} ageSeconds={warning.ageSeconds}>
+              <a href={chartsAddress(node, warning)}>Show the charts</a>
+            </InsightLine>
+          ))}
       </>
     )}
   </AnalyticsCard>
@@ -117,10 +129,13 @@ function describeEvidence({ metric, evidence = {} }) {
   if ("share" in evidence) return compare(evidence.share, evidence.usualShare, "ratio");
   if ("count" in evidence)
     return compare(evidence.count / evidence.minutes, evidence.expected / evidence.minutes, "per minute");
-  if ("value" in evidence) return compare(evidence.value, evidence.usual);
+  if ("value" in evidence) return compare(evidence.value, evidence.usual, evidence.unit);
   if ("used" in evidence) {
-    const unit = parseMetric(metric).name.endsWith("_percent") ? "%" : "";
-    return `${formatQuantity(evidence.used, unit)}, with ${formatDuration(evidence.secondsLeft)} left`;
+    const unit = parseMetric(metric).name.endsWith("_percent") ? "%" : evidence.unit;
+    // The time that is left changes, so only the warning gives it.
+    const hasRunOut = evidence.limitReachedAt || (!evidence.stepSeconds && evidence.used >= evidence.limit);
+    const limit = `its limit of ${formatQuantity(evidence.limit, unit)}`;
+    return `${formatQuantity(evidence.used, unit)}, ${hasRunOut ? `having reached ${limit}` : `nearing ${limit}`}`;
   }
   return evidence.lags ?? "–";
 }
@@ -141,14 +156,17 @@ const anomalyColumns = (labels) => [
 const concerns = ({ metric, affected = [] }, objective) => [metric, ...affected].map(objectiveOf).includes(objective);
 
 /**
- * The unexplained anomalies of a node, or of an objective.
+ * The unexplained anomalies of an objective, or those of a node's host and proxies, which its health counts.
  *
  * Those of injected faults are collapsed, since a schedule adds some with every run.
  */
 export const Anomalies = ({ node, objective, labels }) => (
   <AnalyticsCard name="anomalies" node={node}>
-    {({ anomalies: allAnomalies, uncheckedNodes = [], omittedUntil }) => {
-      const anomalies = objective ? allAnomalies.filter((anomaly) => concerns(anomaly, objective)) : allAnomalies;
+    {({ anomalies: allAnomalies, analyzedObjectives = {}, isRecordingAnalyzed, uncheckedNodes = [], omittedUntil }) => {
+      const isOfNode = (anomaly) => !Object.keys(analyzedObjectives).some((name) => concerns(anomaly, name));
+      const anomalies = allAnomalies.filter(objective ? (anomaly) => concerns(anomaly, objective) : isOfNode);
+      const isAnalyzed = objective ? analyzedObjectives[objective] : isRecordingAnalyzed !== false;
+      const noneFound = (kind) => `No ${kind}anomalies were found in the last hour.`;
       const explained = anomalies.filter(({ expected }) => expected);
       const tableProps = { columns: anomalyColumns(labels), rowKey: ({ id }) => id };
       return (
@@ -157,12 +175,12 @@ export const Anomalies = ({ node, objective, labels }) => (
             {...tableProps}
             label="Unexplained anomalies of the last hour"
             rows={anomalies.filter(({ expected }) => !expected)}
-            emptyMessage={`No ${explained.length ? "unexplained " : ""}anomalies were found in the last hour.`}
+            emptyMessage={isAnalyzed ? noneFound(explained.length ? "unexplained " : "") : "Not analyzed yet."}
           />
-          {uncheckedNodes.length > 0 && (
+          {objective && uncheckedNodes.length > 0 && (
             <p class="soft hint">The anomalies at {formatNames(uncheckedNodes.map(({ node }) => node))} are unknown.</p>
           )}
-          {omittedUntil && <p class="soft hint">The objectives had too many anomalies to list all.</p>}
+          {objective && omittedUntil && <p class="soft hint">The objectives had too many anomalies to list all.</p>}
           {explained.length > 0 && (
             <details>
               <summary>{formatCount(explained.length, "anomaly", "anomalies")} that injected faults explain</summary>
@@ -177,8 +195,6 @@ export const Anomalies = ({ node, objective, labels }) => (
 
 const formatShare = (share) => formatQuantity(share, "ratio");
 const formatFactor = (factor) => `${formatNumber(factor)} × the usual`;
-// The measurement of an objective is 1 during a breach, and at most 0.5 before it.
-const formatRisk = (risk) => (risk === 1 ? "breached" : risk > 0 ? "at risk" : "met");
 
 /** The components of the health score, as `[name for readers, function that formats the measurement]`. */
 const HEALTH_COMPONENTS = {
@@ -190,10 +206,6 @@ const HEALTH_COMPONENTS = {
   saturation: ["most used resource", formatShare],
   anomalies: ["unexplained anomalies", (severity) => (severity > 0 ? "ongoing" : "none")],
   revert: ["failed reverts", formatShare],
-  objective_errors: ["objectives for errors", formatRisk],
-  objective_latency: ["objectives for latency", formatRisk],
-  objective_saturation: ["objectives for saturation", formatRisk],
-  objective_traffic: ["objectives for traffic", formatRisk],
 };
 
 function componentName(component, { mostUsedResource }, labels) {

@@ -13,6 +13,7 @@ const dayAndTimeFormat = new Intl.DateTimeFormat("en-GB", {
   minute: "2-digit",
 });
 const timeFormat = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
+const minuteFormat = new Intl.DateTimeFormat("en-GB", { timeStyle: "short" });
 const dateFormat = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "medium" });
 
 /** Format a number as "1,234" or "0.3". An unknown value becomes a dash. */
@@ -32,11 +33,20 @@ export const formatTick = (value) => tickFormat.format(Math.abs(value) < 1e-9 ? 
 const formatUnitless = (value) =>
   (Math.abs(value) >= 1000 ? integerFormat : fourDigitFormat).format(Math.abs(value) < 1e-9 ? 0 : value);
 
+const BYTE_UNITS = ["B", "kB", "MB", "GB", "TB", "PB"];
+const RATE_SUFFIXES = { "per minute": "/min", "per second": "/s" };
+
 /** Format a value with a unit of the analytics API, as "12.4 ms" or "240/min". A ratio becomes a percentage. */
 export function formatQuantity(value, unit = "", format = unit ? formatMeasurement : formatUnitless) {
   if (value == null) return "–";
   if (unit === "ratio") return formatQuantity(100 * value, "%", format);
-  return unit === "per minute" ? `${format(value)}/min` : `${format(value)}\u00a0${unit}`.trim();
+  if (unit === "s" && value !== 0 && Math.abs(value) < 1) return formatQuantity(1000 * value, "ms", format);
+  if (unit.startsWith("bytes")) {
+    const exponent = Math.min(BYTE_UNITS.length - 1, Math.floor(Math.log10(Math.max(1, Math.abs(value))) / 3));
+    const scaledUnit = unit.replace("bytes", BYTE_UNITS[exponent]).replace(" per second", "/s");
+    return formatQuantity(value / 1000 ** exponent, scaledUnit, format);
+  }
+  return unit in RATE_SUFFIXES ? format(value) + RATE_SUFFIXES[unit] : `${format(value)}\u00a0${unit}`.trim();
 }
 
 /** Split a recorded metric such as `errors{proxy="web"}` into `name`, `dimension` and `value`, if it has a label. */
@@ -92,6 +102,7 @@ export function formatRelativeTime(ms, now = Date.now()) {
 }
 
 export const formatTime = (ms) => timeFormat.format(ms);
+export const formatMinute = (ms) => minuteFormat.format(ms);
 export const formatDayAndTime = (ms) => dayAndTimeFormat.format(ms);
 const END_OF_CALENDAR_MS = Date.UTC(10000, 0);
 export const formatDate = (ms) => (ms < END_OF_CALENDAR_MS ? dateFormat.format(ms) : "after the year 9999");

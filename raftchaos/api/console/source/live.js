@@ -75,6 +75,7 @@ class Query {
  *
  * - `reach` is 0 if no peer responds, PEER if one responds with stale data, and otherwise MAJORITY.
  * - `staleSinceMs` is the last time at which the data was known to be current, or 0 while it is live.
+ * - `silentPeer` is the name of the peer that has served the page itself, while it does not respond.
  * - `lacksQuorum` says that the responding peer cannot reach a majority.
  */
 export const Connectivity = createContext({ reach: 0, staleSinceMs: 0, lacksQuorum: false });

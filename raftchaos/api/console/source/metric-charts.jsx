@@ -12,16 +12,18 @@ import { crossedLevel } from "./next-limits.jsx";
 export const EVERY_MINUTE = { seconds: 60, events: false };
 const DAY_MINUTES = 24 * 60;
 const HORIZONS_MINUTES = [30, 6 * 60, ...[1, 3, 7, 14, 30].map((days) => days * DAY_MINUTES)];
+// The default horizon is this much longer than the time to the crossing, so that the chart shows the crossing itself.
+const CROSSING_MARGIN = 1.25;
 // The history before a forecast is twice as long as the forecast, but at least this long.
 const MIN_HISTORY_SECONDS = 3 * 3600;
 
 /** The cards of a metric at a node. `insight` is optional, and `children` are the controls that choose the metric. */
-export function MetricCharts({ node, metric, insight, children }) {
+export function MetricCharts({ node, metric, insight, controlsRef, children }) {
   const [chosenHorizon, setHorizon] = useState(null);
   const horizonMinutes = chosenHorizon ?? defaultHorizon(insight);
   return (
     <>
-      <div class="inline choices">
+      <div class="inline choices" ref={controlsRef}>
         {children}
         <Dropdown
           label="Horizon"
@@ -32,7 +34,7 @@ export function MetricCharts({ node, metric, insight, children }) {
         />
       </div>
       {/* The first insight shows that there are readings now, so the cards ask again. */}
-      <div class="columns halves" key={`${node} ${metric} ${Boolean(insight)}`}>
+      <div class="columns halves metric-charts" key={`${node} ${metric} ${Boolean(insight)}`}>
         <Decomposition node={node} metric={metric} />
         <Forecast node={node} metric={metric} horizonMinutes={horizonMinutes} hasInsight={Boolean(insight)} />
       </div>
@@ -44,7 +46,7 @@ export function MetricCharts({ node, metric, insight, children }) {
 function defaultHorizon(insight) {
   if (!insight) return HORIZONS_MINUTES[0];
   const { crossing, madeAt, objective, lookaheadSeconds } = insight;
-  const crossingMinutes = crossing?.expected ? (crossing.expected - madeAt) / 60 : 0;
+  const crossingMinutes = crossing?.expected ? (CROSSING_MARGIN * (crossing.expected - madeAt)) / 60 : 0;
   const minMinutes = objective && lookaheadSeconds / 60 >= DAY_MINUTES ? DAY_MINUTES : 0;
   return (
     HORIZONS_MINUTES.find((minutes) => minutes >= Math.max(crossingMinutes, minMinutes)) ?? HORIZONS_MINUTES.at(-1)
@@ -186,7 +188,9 @@ function Forecast({ node, metric, horizonMinutes, hasInsight }) {
             ["Forecast", "p99", formatQuantity(value, unit)],
             ["80 %", "band inner", range(low80, high80)],
             ["95 %", "band", range(low95, high95)],
-            ...(limit === null ? [] : [["Limit", "errors", formatQuantity(limit, unit)]]),
+            ...(limit === null
+              ? []
+              : [[limit === insight.limit.value ? "Limit" : "Full", "errors", formatQuantity(limit, unit)]]),
           ]}
           hasFaults={faultPeriods.length > 0}
         />

@@ -3,7 +3,7 @@ import { useContext } from "preact/hooks";
 import { encodePath, post, request } from "./api.js";
 import { Connectivity, useQuery } from "./live.js";
 import { ActionButton, Card, Loading, PageTitle, StateBadge, Table } from "./components.jsx";
-import { nodeState, useClusterStatus } from "./peers.js";
+import { nodeState, useClusterStatus, withoutSilentPeer } from "./peers.js";
 import { useHasRole } from "./session.js";
 import { compareNames, formatCount, formatNames } from "./format.js";
 
@@ -14,7 +14,7 @@ export function Nodes({ status }) {
   const reportAges = Object.values(clusterStatus?.reportAges ?? {});
   const ageNote = reportAges.length ? `, whose reports are at most ${Math.round(Math.max(...reportAges))} s old` : "";
   // Stale data does not show runs, because they may have ended by now.
-  const { staleSinceMs } = useContext(Connectivity);
+  const { staleSinceMs, silentPeer } = useContext(Connectivity);
   const isOperator = useHasRole("operator");
   const isAdmin = useHasRole("admin");
   // If all nodes have the same version, the footer already shows it.
@@ -62,7 +62,9 @@ export function Nodes({ status }) {
           <Table
             label="Nodes"
             rowKey={(node) => node.name}
-            rows={data.nodes.toSorted((a, b) => compareNames(a.name, b.name))}
+            rows={data.nodes
+              .map((node) => withoutSilentPeer(node, silentPeer))
+              .toSorted((a, b) => compareNames(a.name, b.name))}
             emptyMessage="No nodes."
             columns={[
               [

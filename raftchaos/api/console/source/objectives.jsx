@@ -1,7 +1,7 @@
 // The objectives page: all objectives of the cluster, the series of one of them, and the charts of one series.
-import { useRef } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
 import { encodePath } from "./api.js";
-import { ApiMessage, Card, Loading, PageTitle, StateBadge, Table } from "./components.jsx";
+import { ApiMessage, Card, Loading, NARROW_SCREEN, PageTitle, StateBadge, Table } from "./components.jsx";
 import { Anomalies, InsightBadge, POLLED, formatLimit, formatTimeToLimit } from "./findings.jsx";
 import { formatQuantity } from "./format.js";
 import { useQuery } from "./live.js";
@@ -42,6 +42,7 @@ export function Objectives({ name }) {
         <Objective
           key={chosen}
           name={chosen}
+          isChosen={Boolean(name && status)}
           chosenSeries={name === chosen ? "" : name}
           query={definitions.get(chosen)?.source.query}
         />
@@ -89,7 +90,7 @@ const Unknown = ({ reason }) => (
   </>
 );
 
-const seriesColumns = (nowMs) => [
+const seriesColumns = (nowMs, unit) => [
   ["Series", ({ metric }) => objectiveLink(metric)],
   [
     "Status",
@@ -97,16 +98,26 @@ const seriesColumns = (nowMs) => [
       insight ? <InsightBadge insight={insight} /> : <Unknown reason={UNKNOWN_REASONS[missing]} />,
   ],
   ["Time to the limit", ({ insight }) => (insight ? formatTimeToLimit(insight, nowMs) : "–")],
-  ["Observed", ({ current }) => formatQuantity(current)],
+  ["Observed", ({ current }) => formatQuantity(current, unit)],
   ["Limit", ({ insight }) => (insight ? formatLimit(insight) : "–")],
-  ["Trend per hour", ({ trendPerHour }) => formatQuantity(trendPerHour)],
-  ["Anomaly", ({ anomalySeverity }) => (anomalySeverity ? <StateBadge state="bad">unexplained</StateBadge> : "–")],
+  ["Trend per hour", ({ trendPerHour }) => formatQuantity(trendPerHour, unit)],
+  ["Anomaly", ({ anomalySeverity }) => describeAnomaly(anomalySeverity)],
 ];
 
-function Objective({ name, chosenSeries, query }) {
+function describeAnomaly(severity) {
+  if (severity == null) return "not analyzed yet";
+  return severity ? <StateBadge state="bad">unexplained</StateBadge> : "none";
+}
+
+function Objective({ name, isChosen, chosenSeries, query }) {
   const { data, problem } = useQuery(encodePath`/analytics/objectives/${name}`, POLLED);
   const allSeries = data?.analysis.series ?? [];
   const mostUrgent = useFirstKnown(allSeries[0]?.insight?.metric);
+  const chartsRef = useRef(null);
+  // On a narrow screen, the list is so long that a choice in it would seem to change nothing.
+  useEffect(() => {
+    if (isChosen && matchMedia(NARROW_SCREEN).matches) chartsRef.current?.scrollIntoView();
+  }, [isChosen, allSeries.length > 0]);
   if (!data || problem)
     return (
       <Card title={name}>
@@ -125,7 +136,7 @@ function Objective({ name, chosenSeries, query }) {
         ))}
         <Table
           label={`Series of ${name}`}
-          columns={seriesColumns(data.nowMs)}
+          columns={seriesColumns(data.nowMs, data.analysis.unit)}
           rows={allSeries.slice(0, MAX_LISTED_SERIES)}
           rowKey={(series) => series.metric}
           emptyMessage="No readings yet."
@@ -140,9 +151,8 @@ function Objective({ name, chosenSeries, query }) {
           </p>
         )}
       </Card>
-      <Anomalies objective={name} />
       {metric && (
-        <MetricCharts node={data.node} metric={metric} insight={insight}>
+        <MetricCharts controlsRef={chartsRef} node={data.node} metric={metric} insight={insight}>
           <Dropdown
             label="Series"
             value={metric}
@@ -151,6 +161,7 @@ function Objective({ name, chosenSeries, query }) {
           />
         </MetricCharts>
       )}
+      <Anomalies objective={name} />
     </>
   );
 }

@@ -3,10 +3,10 @@
 import { useContext, useState } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { Connectivity, useQuery } from "./live.js";
-import { Card, Loading, OutcomeBadge, RelativeTime } from "./components.jsx";
+import { Card, Loading, NARROW_SCREEN, OutcomeBadge, RelativeTime } from "./components.jsx";
 import { NextLimits } from "./next-limits.jsx";
 import { TaskTable } from "./tasks.jsx";
-import { nodeState, useClusterStatus } from "./peers.js";
+import { nodeState, useClusterStatus, withoutSilentPeer } from "./peers.js";
 import { useHasRole } from "./session.js";
 import { Warnings } from "./warnings.jsx";
 import { capitalize, compareNames, formatCount, formatNames, hasEnded, toneOf } from "./format.js";
@@ -125,9 +125,6 @@ function SafetySummary({ status, clusterStatus, nodes, isUnknown }) {
   );
 }
 
-// This is the width up to which console.css has its layout for phones.
-const NARROW_SCREEN = "(max-width: 760px)";
-
 /** The reasons after the first. On a phone they start collapsed, or they would push the nodes off the first screen. */
 function FurtherReasons({ reasons }) {
   const [isOpen, setOpen] = useState(() => !matchMedia(NARROW_SCREEN).matches);
@@ -172,10 +169,13 @@ const COMPACT_LAYOUT_THRESHOLD = 30;
 
 /** The nodes, grouped by zone. In a large cluster, those that need attention come first. */
 function Zones({ nodes, status }) {
-  const { staleSinceMs } = useContext(Connectivity);
+  const { staleSinceMs, silentPeer } = useContext(Connectivity);
   // If the data is stale, its runs may have ended by now.
   const withoutStaleRuns = (node) => (staleSinceMs ? { ...node, liveRuns: [] } : node);
-  const tiles = nodes.map((node) => ({ ...describeNode(withoutStaleRuns(node), status), name: node.name }));
+  const tiles = nodes.map((node) => ({
+    ...describeNode(withoutSilentPeer(withoutStaleRuns(node), silentPeer), status),
+    name: node.name,
+  }));
   const zones = Map.groupBy(tiles, (_, index) => nodes[index].labels.zone ?? "");
   const isCompact = nodes.length > COMPACT_LAYOUT_THRESHOLD;
   const compareTiles = (a, b) =>
@@ -214,7 +214,7 @@ function describeNode(node, status) {
   const state = nodeState(node, status);
   const scores = status?.healthScores ?? {};
   const score = Object.hasOwn(scores, node.name) ? scores[node.name] : null;
-  const warnings = status?.warnings?.filter((warning) => warning.node === node.name) ?? [];
+  const warnings = status?.warnings?.filter((warning) => warning.node === node.name && !warning.objective) ?? [];
   const remarks = [
     state !== "active" && state,
     node.leader ? "leader" : state === "active" && (node.role === "voter" ? "follower" : node.role),

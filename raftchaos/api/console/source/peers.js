@@ -57,3 +57,7 @@ export function nodeState(node, clusterStatus) {
   );
   return node.status !== "failed" && (isSilent || !node.reachable) ? "unreachable" : node.status;
 }
+
+/** Return a node as it is known to be now, if it is the `silentPeer` of `Connectivity`. */
+export const withoutSilentPeer = (node, silentPeer) =>
+  node.name === silentPeer ? { ...node, reachable: false, leader: false } : node;

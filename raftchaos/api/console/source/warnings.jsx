@@ -77,9 +77,12 @@ export function Warnings({ status: { warnings = [], uncheckedNodes = [], objecti
         <InsightLine
           key={`${warning.node} ${warning.metric}`}
           insight={warning}
-          node={warning.node}
+          node={!warning.objective && warning.node}
           ageSeconds={warning.ageSeconds}
-          note={others.length > 0 && `${others.length} more of this kind, at ${nodeNames(others)}`}
+          note={
+            others.length > 0 &&
+            `${others.length} more of this kind${warning.objective ? "" : `, at ${nodeNames(others)}`}`
+          }
         >
           <a href={chartsAddress(warning.node, warning)}>Show the charts</a>
         </InsightLine>
@@ -97,12 +100,12 @@ export function Warnings({ status: { warnings = [], uncheckedNodes = [], objecti
           The warnings of {nodeNames(nodes)} are unknown: {UNCHECKED_CAUSES[cause]}.
         </p>
       ))}
-      {unknownObjectives.length > 0 && (
-        <p class="insight doubt">
-          Objectives with unknown series:{" "}
-          <a href="#/objectives">{formatNames(unknownObjectives.map(({ name }) => name))}</a>
+      {[...Map.groupBy(unknownObjectives, describeUnknown)].slice(0, MAX_SEPARATE_WARNINGS).map(([reason, group]) => (
+        <p key={reason} class="insight doubt">
+          Objectives with unknown series: <a href="#/objectives">{formatNames(group.map(({ name }) => name))}</a> (
+          <ApiMessage text={reason} />)
         </p>
-      )}
+      ))}
     </Card>
   );
 }

@@ -133,14 +133,14 @@ METRICS: Final = (
         "raftchaos_chaos_impact_severity",
         "gauge",
         "0 to 1",
-        "Severity of the worst anomaly that is open at this peer, expected or not; NaN while its analyst is down",
+        "Severity of the worst anomaly that is open at this peer, expected or not; NaN without a current analysis",
     ),
     Metric(
         name="raftchaos_health_score",
         type="gauge",
         unit="0 to 100",
-        description="Health of this peer's node in the last minute, from its host, its worst proxy and its "
-        "objectives, as a total and as points per component; NaN if unknown",
+        description="Health of this peer's node in the last minute, from its host and its worst proxy, "
+        "as a total and as points per component; NaN if unknown",
         labels={"component": HEALTH_COMPONENTS},
     ),
     Metric(

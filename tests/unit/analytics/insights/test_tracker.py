@@ -160,7 +160,7 @@ def test_a_stale_series_is_unknown_until_it_retires_and_keeps_its_history() -> N
     advance(tracker, shapes, 300)
     assert states(tracker) == [NoInsightReason.NO_RECENT_READINGS, InsightStatus.OK]
     with pytest.raises(UsageError, match="stale"):
-        ObjectiveQueries(tracker.get("used")).plan_trend('used{host="lost"}', 0, NOW + 300)
+        ObjectiveQueries(tracker.get("used")).plan_forecast('used{host="lost"}', 30, start=0, end=NOW + 300)
     advance(tracker, shapes, 3900)
     assert states(tracker) == [InsightStatus.OK]
     advance(tracker, shapes, 4500)
@@ -518,3 +518,35 @@ def test_minutes_without_a_change_are_not_continued_for_hours() -> None:
     forecast = ObjectiveQueries(tracker.get("used")).plan_forecast("used", 240, start=0, end=NOW + 1)()
     assert len(forecast.points) == 16
     assert "covers only 16 min" in forecast.notes[-1]
+
+
+def test_a_filling_resource_neither_begins_a_cascade_nor_keeps_it_open() -> None:
+    tracker = SimulatedObjectives()
+    onsets = {"traffic": -1740, "latency": -1620, "errors": -1500}
+    shapes = {name: raised(line(5), 50, since, -900 if name != "errors" else np.inf) for name, since in onsets.items()}
+    shapes["gauge"] = lambda times: line(5)(times) + np.maximum(0, times + 2400) / 40
+    kinds = [objective(name, ObjectiveKind(name)) for name in onsets]
+    tracker.set_objectives([*kinds, objective("gauge", below=90)])
+    for name, shape in shapes.items():
+        for message in history(name, {"a": shape}):
+            tracker.add_readings(message)
+    fit(tracker)
+    anomalies = tracker.anomalies(0)
+    assert "gauge" in {anomaly.service for anomaly in anomalies if anomaly.closed_at is None}
+    (cascade,) = find_cascades(anomalies)
+    assert cascade.evidence["path"] == "traffic → latency → errors"
+    assert cascade.closed_at == NOW - 900
+
+
+def test_the_history_of_a_stale_series_can_still_be_decomposed() -> None:
+    tracker = tracking({"a": line(50)}, 7200, below=90)
+    queries = ObjectiveQueries(tracker.get("used"))
+    assert queries.plan_decomposition("used", 0, NOW + 900)().trend[-1] == pytest.approx(50, abs=1)
+    with pytest.raises(UsageError, match="stale"):
+        queries.plan_forecast("used", 30, start=0, end=NOW + 900)
+
+
+def test_a_countdown_has_no_season() -> None:
+    tracker = tracking({"a": lambda times: 20 - times // 2700 * 2700 / DAY}, above=7, is_countdown=True)
+    decomposition = ObjectiveQueries(tracker.get("used")).plan_decomposition("used", 0, NOW)()
+    assert (decomposition.seasons, decomposition.unit) == ((), "days")

@@ -1,7 +1,6 @@
 """Tests that any peer answers for an objective, and of what `analytics` and `status` print about objectives."""
 
 import json
-import math
 import time
 from collections.abc import Collection, Mapping
 from pathlib import Path
@@ -10,7 +9,6 @@ import numpy as np
 import pytest
 
 from raftchaos.analytics.analyst.protocol import ObjectivesUpdate
-from raftchaos.analytics.health import compute_health, objective_measurements
 from raftchaos.analytics.results.collection import CollectionState, CollectionStatus
 from raftchaos.cli.mcp.server import Tools
 from raftchaos.cluster.state.objectives import ObjectiveAccess
@@ -76,15 +74,13 @@ async def test_a_breach_counts_wherever_it_is_analyzed(served: ServedPeers, tmp_
     survey = Survey([peer.own_warnings()])
     assert find_obstacle(survey, ["node-3"], ["disks"]) == survey.warnings[0]
     assert find_obstacle(survey, ["node-2"], []) is None
-    health = compute_health("node-2", {"saturation": 0.1, **objective_measurements(peer.analyst.objectives.values())})
-    assert (health.score, health.covers_service) == (80, False)
 
 
 async def test_the_objective_of_a_silent_node_is_unknown(
     served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path
 ) -> None:
     peer = await analyze_at_node_2(served, tmp_path, {"lost": STALE})
-    assert math.isnan(objective_measurements(peer.analyst.objectives.values())["objective_saturation"])
+    assert "Not analyzed yet: the metrics of node-1, disks." in (await ask("analytics", "anomalies")).out
     peer.frozen = True
     assert (await Tools(served.client).status()).unknown_objectives == ["disks"]
     assert "The state of disks is unknown: its node node-2 has not reported." in (await ask("status")).out
@@ -119,6 +115,10 @@ async def test_a_cascade_spans_the_objectives_of_three_peers(
     monkeypatch.setattr(served.peers[0], "query_all", query_all)
     anomalies = (await served.client.anomalies(peer=served.addresses[0])).anomalies
     assert [anomaly.evidence.get("path") for anomaly in anomalies] == [None, None, None, "database → api → web"]
+    own = await served.client.anomalies(peer=served.addresses[0], node="node-1")
+    assert len(own.anomalies) == 2
+    assert own.anomalies[-1] == anomalies[-1]
+    assert list(own.analyzed_objectives.values()) == [True]
 
 
 @pytest.mark.simulation

@@ -88,7 +88,7 @@ async def test_the_score_of_the_host_covers_all_file_systems_but_never_reaches_a
     health.tick()
     shown = health.score()
     assert shown is not None
-    assert shown.score < MIN_HEALTHY_SCORE
+    assert (shown.factors[0].component, shown.factors[0].points, shown.score) == ("saturation", 0, 90)
     assert not shown.covers_service
     assert (health.sample.number, health.sample.score) == (1, None)
 
