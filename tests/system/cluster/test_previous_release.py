@@ -359,8 +359,16 @@ def test_a_peer_that_has_stayed_stops_instead_of_diverging_when_the_others_retur
 ) -> None:
     cluster = system.cluster
     first, second, stayed = system.peers
-    for peer in system.peers:
-        upgrade(peer, wheels.current)
+
+    def restart_upgraded(*peers: InstalledPeer) -> None:
+        # A reload would wait for a majority, which the first peer to return loses when the one that has stayed exits.
+        for peer in peers:
+            assert peer.stop() == 0
+            peer.install(wheels.current)
+        for peer in peers:
+            peer.start()
+
+    restart_upgraded(*system.peers)
     cluster.wait_ready(120)
     stayed.type("node", "drain", stayed.name)
 
@@ -368,8 +376,7 @@ def test_a_peer_that_has_stayed_stops_instead_of_diverging_when_the_others_retur
         roll_back(peer, wheels.previous)
     for peer in (first, second):
         wait_until(peer.ready, 120, f"{peer.name} is ready with the previous release")
-    for peer in (first, second):
-        upgrade(peer, wheels.current)
+    restart_upgraded(first, second)
 
     assert stayed.wait_exit(120) == 5
     assert "the histories have diverged" in " ".join(stayed.output().split())
