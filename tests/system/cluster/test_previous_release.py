@@ -222,7 +222,7 @@ def assert_history_is_intact(system: UpgradedCluster) -> None:
     for peer in system.peers:
         results = {task: result_of(peer.get(f"/api/v1/tasks/{task}")) for task in system.ended_tasks}
         assert results == system.ended_tasks
-        assert not peer.get("/api/v1/tasks/before/report").get("missingNodes")
+        assert not peer.get("/api/v1/tasks/before/report", timeout=60).get("missingNodes")
 
 
 @pytest.mark.parametrize("leader_position", [0, 2], ids=["leader first", "leader last"])
