@@ -20,7 +20,7 @@ _BACKGROUND_LABEL: Final = "(background) "
 _NO_BREAK: Final = "\N{NO-BREAK SPACE}"
 _NO_LOCATION_TEXTS: Final = {
     NoLocation.TURNED_OFF: "--no-locations has turned the search off",
-    NoLocation.HOOK_FAILED: "the service has started only without the hook that finds them",
+    NoLocation.HOOK_FAILED: "the service started only without the hook that finds them",
     NoLocation.NOT_STARTED_BY_SCAN: "for that, give the scan the service's command after --",
     NoLocation.WORKER_OR_BATCH_JOB: "the scan looks for none in a worker or a batch job",
     NoLocation.REMOTE_ENGINE: "for that, the Docker engine must run on this machine",
