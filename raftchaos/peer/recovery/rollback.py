@@ -288,7 +288,9 @@ def _stage_halts(data_dir: Path, name: str, term: int, now_ms: int, *, adds_halt
 def _has_lost_authority(data_dir: Path, earlier_state: ClusterState) -> bool:
     """Return whether the peer no longer trusts the CA that signs in the earlier state, whose key is then erased."""
     signer = earlier_state.access.signer
-    return bool(signer) and signer not in map(fingerprint_of, Keystore(data_dir).authorities())
+    trusted = [fingerprint_of(authority) for authority in Keystore(data_dir).authorities()]
+    # A peer with `--insecure` or an external CA stores none.
+    return bool(signer and trusted) and signer not in trusted
 
 
 # ---- Moving the files
