@@ -14,6 +14,12 @@ lazy from raftchaos.client.messages.schedules import FreezeView
 LOCAL_TIME = click.DateTime(["%Y-%m-%dT%H:%M", "%Y-%m-%d %H:%M", "%Y-%m-%d", "%Y-%m-%dT%H:%M:%S"])
 
 
+def _parse_end(context: click.Context, parameter: click.Parameter, text: str) -> datetime:
+    """Return the end of a freeze. A date without a time is its last day, since "to 3 January" includes that day."""
+    end: datetime = LOCAL_TIME.convert(text, parameter, context)
+    return end if ":" in text else end.replace(hour=23, minute=59, second=59)
+
+
 @click.group("freeze", cls=CommandGroup)
 def command() -> None:
     """Add, list and remove periods in which no experiment starts; running ones continue."""
@@ -22,7 +28,12 @@ def command() -> None:
 @command.command("add")
 @click.option("--from", "begin", type=LOCAL_TIME, metavar="TIME", help="Start, in local time; default: now.")
 @click.option(
-    "--to", "end", type=LOCAL_TIME, metavar="TIME", required=True, help="End, in local time, such as 2027-01-02T08:00."
+    "--to",
+    "end",
+    callback=_parse_end,
+    metavar="TIME",
+    required=True,
+    help="End, in local time, such as 2027-01-02T08:00, or the last day.",
 )
 @click.option("--reason", default="", help="The reason, which is shown to anyone who submits an experiment.")
 @client_options
