@@ -136,7 +136,7 @@ The id of a node's data directory is revoked when the node is removed from the c
 """
 MAX_TRUSTED_AUTHORITIES: Final = 3  # A user's rotation may begin before an automatic one has ended.
 MAX_PEM_LENGTH: Final = 4 * 1024
-"""The maximum length of a CA certificate in PEM, which is also the longest string in a message between peers."""
+"""The maximum length of a CA certificate in PEM, and of a request for a certificate."""
 
 # ---- documents and requests
 

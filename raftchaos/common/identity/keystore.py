@@ -29,7 +29,7 @@ from raftchaos.common.identity.certificates import (
     new_key,
 )
 from raftchaos.common.identity.private_files import check_private_directory, check_private_file
-from raftchaos.common.system.files import write_atomically
+from raftchaos.common.system.files import sync_directory, write_atomically
 
 KEYSTORE_DIRECTORY: Final = "identity"
 PEER_FILE: Final = "peer.pem"
@@ -117,11 +117,13 @@ class Keystore:
         write_atomically(self._authority_key_file(authority.fingerprint), authority.private_pem())
 
     def prune_authority_keys(self, trusted: Sequence[x509.Certificate] = ()) -> None:
-        """Delete the private keys of all CAs except the trusted ones."""
-        trusted_files = {self._authority_key_file(fingerprint_of(certificate)) for certificate in trusted}
-        for file in self.path.glob("authority-*.key"):
-            if file not in trusted_files:
-                file.unlink(missing_ok=True)
+        """Durably delete the private keys of all CAs except the trusted ones, also those of interrupted writes."""
+        trusted_names = tuple(self._authority_key_file(fingerprint_of(certificate)).name for certificate in trusted)
+        files = [file for file in self.path.glob("authority-*.key*") if not file.name.startswith(trusted_names)]
+        for file in files:
+            file.unlink(missing_ok=True)
+        if files:
+            sync_directory(self.path)  # The cluster relies on the erasure, so a power cut must not undo it.
 
     def _authority_key_file(self, fingerprint: str) -> Path:
         return self.path / f"authority-{fingerprint[:16]}.key"

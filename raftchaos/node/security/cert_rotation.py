@@ -352,7 +352,9 @@ class CertificateManager:
         has_newest_key = self._identity.ca_with_key(newest.fingerprint) is not None
         # The previous leader may have failed before anyone had fetched the key of its successor CA.
         is_successor_lost = newest.is_cross_signed and not has_newest_key
-        needs_successor = newest.exposed_by is not None or is_successor_lost
+        # A user's rotation must end the links to earlier CAs. It finishes first, even if its own CA is exposed by now.
+        is_users_rotation = newest is not oldest and not newest.is_cross_signed and has_newest_key
+        needs_successor = (newest.exposed_by is not None and not is_users_rotation) or is_successor_lost
         if oldest.fingerprint != access.signer:
             if not nodes_with_old_certificate(access, nodes):
                 await self._propose(DropAuthority(oldest.fingerprint))

@@ -61,6 +61,15 @@ def test_the_members_of_a_stopped_peer_stand_in_for_its_cluster(authority: Certi
     assert addresses_called_instead() == [MEMBER]
 
 
+def test_they_stand_in_for_a_login_from_before_the_ca_was_replaced(
+    authority: CertificateAuthority, tmp_path: Path
+) -> None:
+    log_in(authority)
+    successor = authority.create_successor()
+    (tmp_path / "raftchaos" / "node-1" / "ca.pem").write_bytes(certificate_to_pem(successor.certificate))
+    assert addresses_called_instead() == [MEMBER]
+
+
 @pytest.mark.usefixtures("authority")
 def test_they_do_not_stand_in_for_a_login_to_another_cluster() -> None:
     log_in(CertificateAuthority.create("other"))

@@ -291,6 +291,43 @@ async def test_a_users_rotation_may_follow_an_automatic_one_at_once_and_keeps_no
         assert not cluster.identities["b"].folder.retired_authorities()
 
 
+async def test_removing_the_voter_that_delays_a_users_rotation_does_not_cancel_it(tmp_path: Path) -> None:
+    cluster = TwoPeers(tmp_path, voters="ab")
+    async with cluster.running("a", "b"):
+        old = cluster.state.access.signer
+        await cluster.write(RegisterNode("c", 1, "c" * 32, "", ""))
+        new = await propose_new_ca(cluster)
+        await until(lambda: cluster.identities["b"].ca_with_key(new.fingerprint) is not None)
+        await cluster.write(RemoveNode("c", exposes_ca_key=True))
+        await until(lambda: not {old, new.fingerprint} & cluster.state.access.authorities.keys())
+        for identity in cluster.identities.values():
+            await until(lambda identity=identity: identity.trusts_exactly({cluster.state.access.signer: ""}))
+            assert identity.folder.retired_authorities() == [new.certificate]
+
+
+async def test_a_second_removal_replaces_a_successor_that_does_not_sign_yet(tmp_path: Path) -> None:
+    cluster = TwoPeers(tmp_path, voters="ab")
+    async with cluster.running("a", "b"):
+        (old,) = cluster.identities["b"].folder.authorities()
+        await cluster.write(RegisterNode("d", 1, "d" * 32, "", ""))
+        await remove_voter_with_key(cluster)
+        await until(lambda: len(cluster.state.access.authorities) == 2)
+        exposed = set(cluster.state.access.authorities)
+        await cluster.write(RemoveNode("d", exposes_ca_key=True))
+        await until(lambda: exposed.isdisjoint(cluster.state.access.authorities))
+        await until(lambda: cluster.identities["b"].folder.retired_authorities() == [old])
+
+
+async def test_an_erasure_includes_the_key_of_an_interrupted_write(tmp_path: Path) -> None:
+    cluster = TwoPeers(tmp_path, voters="a")
+    (key_file,) = cluster.identities["a"].folder.path.glob("authority-*.key")
+    leftover = cluster.identities["b"].folder.path / f"{key_file.name}.new"
+    leftover.write_bytes(key_file.read_bytes())
+    async with cluster.running("a", "b"):
+        assert not may_have_ca_key(cluster.state.access, "b")
+        assert not leftover.exists()
+
+
 async def test_a_voter_erases_the_key_for_its_removal_and_fetches_it_again_if_it_stays(tmp_path: Path) -> None:
     cluster = TwoPeers(tmp_path, voters="ab")
     second = cluster.identities["b"]
