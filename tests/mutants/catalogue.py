@@ -1277,6 +1277,26 @@ MUTANTS = (
         "the last voter with the CA's key is not demoted", "cluster.autopilot.voters:_demotion", "_keeps_ca_key", VOTERS
     ),
     Mutant(
+        "removing a node that may have the CA's key replaces the CA",
+        "cluster.state_machine.apply.nodes:_drop_node",
+        "exposes_ca_key",
+        "unit/node/security/test_cert_rotation.py",
+    ),
+    Mutant(
+        "a certificate of a retired CA counts only for a known key",
+        "api.auth:_is_key_of",
+        "",
+        "unit/api/test_auth_retired_ca.py",
+        "return True",
+    ),
+    Mutant(
+        "the Raft port refuses a retired CA",
+        "common.identity.tls:PeerTlsContexts.replace",
+        "server_contexts server_context",
+        "unit/api/test_auth_retired_ca.py",
+        "server_contexts = {r: server_context(authorities + retired, chain, key, required=r) for r in (True, False)}",
+    ),
+    Mutant(
         "a member that cannot vote is not healthy",
         "cluster.autopilot.members:describe_members",
         "can_vote",
