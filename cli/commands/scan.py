@@ -448,12 +448,15 @@ def _show_dry_run(scan: Scan, output: str) -> None:
     skipped = [] if source is None else source.skipped_requests
     flows = [] if source is None else source.generated_flows
     step_names = {name for flow in flows for name in flow.scanned_names}
+    operations = [] if source is None or source.maker is None else source.maker.operations
+    constants = {f"{name}={value}" for operation in operations for name, value in operation.constants.items()}
     sections = {
         "Requests": [name for name in scan.request_names if name not in step_names],
         **{
             f"Flow {number}": [role.name if role.is_scanned else f"{role.name} (without faults)" for role in flow.roles]
             for number, flow in enumerate(flows, start=1)
         },
+        "Values from an enum, which --path-value can change": sorted(constants),
         "Faults would be injected into": [f"{name} ({address})" for name, address in scan.addresses().items()]
         or ["None yet. What the dry run has left out may connect to some."],
         "Called without faults": list(describe_destinations(scan.untouched_destinations())),

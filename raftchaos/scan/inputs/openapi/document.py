@@ -32,6 +32,7 @@ _VERSION_FIELD: Final = re.compile(r"""(?:^|[{,])\s?[ \t]*["']?(?:openapi|swagge
 _METHODS: Final = ("get", "head", "post", "put", "patch", "delete")
 _ANY_METHOD: Final = "ANY"
 """The method of the operation that stands for all those of a path whose definition cannot be read."""
+_COLLECTION_PARAMETER: Final = re.compile(r"(entity|collection|table|resource|model)[_-]?(name|type)?", re.IGNORECASE)
 _URL_START: Final = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*:|//")
 
 Json = Mapping[str, Any]
@@ -92,7 +93,7 @@ class Operation:
     parameters: Mapping[tuple[str, str], Json]
     """The parameters by their location and name."""
     constants: Mapping[str, str]
-    """The first value of each path parameter that has an enumeration, and therefore names no record."""
+    """The value of each path parameter that has an enumeration, and therefore names no record."""
     error: UnusableDefinitionError | None = None
     """The reason why its definition cannot be read. It then has only a method and a path."""
 
@@ -105,6 +106,11 @@ class Operation:
     def name(self) -> str:
         """The name of its request in a scan."""
         return f"{self.method} {self.path}"
+
+    @property
+    def name_with_constants(self) -> str:
+        """The name that the user's own request for it has, such as `POST /data/tasks` for `POST /data/{entity}`."""
+        return f"{self.method} {self._with_constants(self.path)}"
 
     @functools.cached_property
     def route(self) -> str:
@@ -153,6 +159,11 @@ class Operation:
         return self.matches(pattern if self.has_known_method else pattern.strip().rpartition(" ")[2])
 
 
+def names_collection(parameter_name: str) -> bool:
+    """Return whether a path parameter appears to choose a kind of record, as in `/data/{entity}`, and not a record."""
+    return _COLLECTION_PARAMETER.fullmatch(parameter_name) is not None
+
+
 def is_remote(reference: str) -> bool:
     """Return whether a `$ref` is a URL, and so names neither a part of the document nor a file beside it."""
     return _URL_START.match(reference) is not None
@@ -168,9 +179,9 @@ def as_list(value: object) -> list[Any]:
     return value if isinstance(value, list) else []
 
 
-def parse_document(content: bytes | str, source: str) -> Document:
+def parse_document(content: bytes | str, source: str, path_values: Mapping[str, str] | None = None) -> Document:
     """Return a document that can refer to no file, such as a downloaded one. Raises like `parse_content`."""
-    return Document(parse_content(content, source))
+    return Document(parse_content(content, source), path_values=path_values)
 
 
 def parse_content(content: bytes | str, source: str) -> Json:
@@ -203,10 +214,12 @@ class Document:
 
     Args:
         files: The content of each other file, by the name with which all references to it begin.
+        path_values: The user's values by the names of their parameters. They choose among those of an enumeration.
     """
 
-    def __init__(self, content: Json, files: Json | None = None) -> None:
+    def __init__(self, content: Json, files: Json | None = None, path_values: Mapping[str, str] | None = None) -> None:
         self.content = content
+        self._path_values = path_values or {}
         self._files = {**(files or {}), "": content}
         self.is_swagger = "swagger" in content
         self.server_urls = self._read_server_urls()
@@ -271,15 +284,28 @@ class Document:
         constants = {
             name: value
             for (location, name), parameter in parameters.items()
-            if location == "path" and (value := self._enumerated_value(parameter)) is not None
+            if location == "path" and (value := self._enumerated_value(name, parameter)) is not None
         }
         return Operation(method, path, definition, parameters, constants)
 
-    def _enumerated_value(self, parameter: Json) -> str | None:
-        with contextlib.suppress(UnusableDefinitionError):
-            schema = self.flatten(parameter.get("schema", parameter))
-            return None if len(branches_of(schema)) > 1 else next(map(str, as_list(schema.get("enum"))), None)
-        return None
+    def _enumerated_value(self, name: str, parameter: Json) -> str | None:
+        """Return the user's choice from the enumeration of a path parameter, or else its first value.
+
+        An enumeration may be only one alternative of a schema. It then either lists aliases of records, such as `me`
+        beside any ID, and gives no value. Or it lists the collections so far, since further ones can be added.
+        """
+        node = parameter.get("schema", parameter)
+        try:
+            count = len(branches_of(self.flatten(node))) or 1
+            alternatives = [self.flatten(node, branch) for branch in range(min(count, _MAX_MERGED_SCHEMAS))]
+        except UnusableDefinitionError:
+            return None
+        enumerations = [as_list(alternative.get("enum")) for alternative in alternatives]
+        if not (all(enumerations) or names_collection(name)):
+            return None
+        listed = [str(value) for enumeration in enumerations for value in enumeration]
+        chosen = self._path_values.get(name)
+        return chosen if chosen in listed else next(iter(listed), None)
 
     def select(self, options: OperationOptions) -> list[Operation]:
         """Return the operations that the user wants scanned, including those that cannot be read.

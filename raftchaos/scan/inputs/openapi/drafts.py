@@ -416,6 +416,8 @@ class _DraftBuilder:
         nodes = {**{str(name): {} for name in example}, **schema["properties"]}
         if pointer == ("body",) or (not nodes and len(self._open_object) <= 1):
             self._open_object = pointer
+        if pointer == ("body",) and not nodes and self._purpose is Purpose.CHANGE:
+            nodes = _texts_of(self._choices.current_values)
         is_record = pointer in self._record_pointers
         self._documented.update((*pointer, name) for name in schema["properties"])
         if pointer in self._documented and not (is_record or schema["properties"]):
@@ -643,6 +645,12 @@ def _is_ruled_out(name: str, schema: Json, example: Json) -> bool:
     examples = [value for value in (example.get(name), schema.get("example")) if value is not None]
     is_flag = type_of(schema) == "boolean" or safeguards.are_flag_values(listed or examples)
     return safeguards.must_stay_false(name) if is_flag else safeguards.is_sensitive(name)
+
+
+def _texts_of(record: Json) -> dict[str, Any]:
+    """Return a schema for each name and each prose in a record, for an edit whose document names no field."""
+    names = (name for name, value in record.items() if isinstance(value, str))
+    return {name: {"type": "string"} for name in names if values.names_record(name) or values.is_prose(name)}
 
 
 def _changeable_fields(schemas: Mapping[str, Json], example: Json) -> list[str]:

@@ -7,7 +7,7 @@ main document, so that a part means the same wherever it is used.
 import logging
 import os
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Any, Final
 from urllib.parse import quote, unquote
@@ -22,10 +22,10 @@ log = logging.getLogger(__name__)
 MAX_FILES: Final = 10_000
 """The number of files that a document may name. Large APIs have one for each operation and each schema."""
 _DATA_SUFFIXES: Final = (".json", ".yaml", ".yml")
-"""The files whose errors are worth a warning. Documents also refer to texts and to samples of code."""
+"""The files that are read. A document may also refer to texts and samples of code, or to a file with credentials."""
 
 
-def read_document(file: Path) -> Document:
+def read_document(file: Path, path_values: Mapping[str, str] | None = None) -> Document:
     """Return the document in a file, with all that it refers to. A part that cannot be read stays a broken reference.
 
     Raises:
@@ -36,7 +36,7 @@ def read_document(file: Path) -> Document:
     except OSError as error:
         raise UsageError(f"{file} cannot be read: {error.strerror}") from None
     main_content = parse_content(content, str(file))
-    return Document(main_content, _ReferencedFiles(file, len(content)).read_all(main_content))
+    return Document(main_content, _ReferencedFiles(file, len(content)).read_all(main_content), path_values)
 
 
 def _read_bytes(file: Path) -> bytes:
@@ -67,9 +67,11 @@ class _ReferencedFiles:
         return contents
 
     def _read(self, path: str) -> Any:
-        if not os.path.isfile(path):  # A pipe or a device might never end.
+        if not (path.lower().endswith(_DATA_SUFFIXES) and os.path.isfile(path)):  # A pipe might never end.
             return None
         try:
+            if os.path.getsize(path) == 0:  # So might a file in /proc, to which a link can lead.
+                return None
             data = _read_bytes(Path(path))
             self._add_size(len(data))
             content = load(decode(data), path)
@@ -81,8 +83,7 @@ class _ReferencedFiles:
             # With aliases, a small file can have far more values than bytes.
             self._add_size(max(0, sum(1 for _ in _values_in(content)) - len(data)))
             return content
-        if path.endswith(_DATA_SUFFIXES):
-            log.warning("%s", problem)
+        log.warning("%s", problem)
         return None
 
     def _add_size(self, size: int) -> None:

@@ -14,7 +14,7 @@ from raftchaos.probes.catalog.http_requests import SequenceRequest
 from raftchaos.scan.inputs.declared_requests import with_default_headers
 from raftchaos.scan.inputs.openapi import intents, key_fields
 from raftchaos.scan.inputs.openapi.catalog import Catalog, noun_of, record_noun
-from raftchaos.scan.inputs.openapi.document import Document, Json, Operation, UnusableDefinitionError
+from raftchaos.scan.inputs.openapi.document import Document, Json, Operation, UnusableDefinitionError, names_collection
 from raftchaos.scan.inputs.openapi.drafts import (
     Choices,
     Draft,
@@ -156,7 +156,7 @@ class Attempts:
             return Failure(Gap.WRITES_NOT_ALLOWED)
         if self._is_out_of_time() and not intents.deletes_record(goal.operation):
             return Failure(Gap.OUT_OF_TIME)
-        if (request := self._given_requests.get(goal.operation.name)) is not None:
+        if (request := self._given_requests.get(goal.operation.name_with_constants)) is not None:
             has_existing = key_fields.names_existing_record(self._catalog, request)
             step = Step(goal.operation, request, purpose=goal.purpose, is_given=True, has_existing_record=has_existing)
             step.offered_values = self._offered_values(goal, key_fields.fields_of(request))
@@ -236,7 +236,7 @@ class Attempts:
         if not operation.writes:
             return frozenset()
         offered = key_fields.offered_values(self._document, self._catalog, operation, fields)
-        return offered.union(operation.constants.values())
+        return offered.union(value for name, value in operation.constants.items() if not names_collection(name))
 
     def _step_for(self, goal: Goal, draft: Draft, values: Mapping[Reference, Value]) -> Step:
         names: dict[Generated, str] = {}

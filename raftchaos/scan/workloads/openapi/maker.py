@@ -58,7 +58,11 @@ class FlowMaker:
         self._live_sender = live_sender
         self._rate_limit = rate_limit
         taken_names = {request.name for request in given}
-        selected = [entry for entry in document.select(plan.operations) if entry.name not in taken_names]
+        selected = [
+            operation
+            for operation in document.select(plan.operations)
+            if taken_names.isdisjoint((operation.name, operation.name_with_constants))
+        ]
         self.operations = [operation for operation in selected if operation.error is None]
         """The operations to scan."""
         self._unreadable = [_skip_unreadable(operation, plan) for operation in selected if operation.error is not None]

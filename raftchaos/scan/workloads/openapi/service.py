@@ -50,7 +50,8 @@ class DocumentedService:
 
     def __init__(self, plan: ScanPlan) -> None:
         self._plan = plan
-        self._document = read_document(plan.openapi) if isinstance(plan.openapi, Path) else None
+        self._path_values = plan.operations.path_values
+        self._document = read_document(plan.openapi, self._path_values) if isinstance(plan.openapi, Path) else None
         self._session: OriginSession | None = None
         self._credentials = plan.credentials
         self._download_headers: Mapping[str, str] = {}
@@ -146,7 +147,7 @@ class DocumentedService:
             if not (is_from_service and has_own_login(session)):
                 raise
             content = await self._download_with_login()
-        self._document = parse_document(content, _DOWNLOADED_FILE)
+        self._document = parse_document(content, _DOWNLOADED_FILE, self._path_values)
 
     async def log_in(self, ask_token: AskToken | None) -> None:
         """Give the session the login that the document describes, if the user has credentials.
@@ -192,7 +193,7 @@ class DocumentedService:
         if session.token_login is None and not has_own_login(session) and not has_lacked_headers:
             return False
         try:
-            document = parse_document(await self._download_with_login(), _DOWNLOADED_FILE)
+            document = parse_document(await self._download_with_login(), _DOWNLOADED_FILE, self._path_values)
         except UsageError as error:
             if not self._download_headers:
                 logger.warning(_ANONYMOUS_DOCUMENT, error.message)

@@ -63,7 +63,9 @@ def test_each_reference_is_relative_to_its_own_file(tmp_path: Path) -> None:
         "empty.json",
         "invalid.json",
         "text.md",
-        "pipe",
+        "credentials",
+        "pipe.json",
+        "pseudo.yaml",
         "cycle.json",
         "orders.json#/missing",
         "orders.json#anchor",
@@ -78,11 +80,13 @@ def test_a_path_that_cannot_be_read_is_listed(tmp_path: Path, reference: str) ->
         "api/empty.json": "",
         "api/invalid.json": "{",
         "api/text.md": "Orders",
+        "api/credentials": {"token": "secret"},
         "api/cycle.json": ref("./cycle.json"),
         "api/orders.json": {"post": {}},
     }
     file = write(tmp_path, {"/orders": ref(reference), "/cart": {"get": {}}, "x-note": ref("missing.json")}, others)
-    os.mkfifo(tmp_path / "api/pipe")
+    os.mkfifo(tmp_path / "api/pipe.json")
+    (tmp_path / "api/pseudo.yaml").symlink_to("/proc/meminfo")
     document = read_document(file)
     assert unreadable(document) == {"ANY /orders": reference}
     assert [operation.name for operation in document.operations] == ["GET /cart"]

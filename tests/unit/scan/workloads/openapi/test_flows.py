@@ -221,6 +221,43 @@ async def test_a_variable_with_an_enumeration_names_the_collection(api: Document
     assert "PUT /{kind}/{id}/rating" in (await api.generate()).flows[0]
 
 
+def add_entities(api: DocumentedApi) -> None:
+    """Add operations that serve any collection, and that document no field. Some change all of its records."""
+    for name in ("projects", "tasks"):
+        api.add_collection(f"/data/{name}", check=lambda record: None if record else {"detail": "No data."})
+    api.document["paths"] = {}
+    schema = {"anyOf": [{**TEXT, "enum": ["projects", "tasks"]}, TEXT]}
+    definition = {"parameters": [{"in": "path", "name": "entity", "schema": schema}], **body_of()}
+    for method in ("GET", "PATCH", "DELETE"):
+        api.add(f"{method} /data/{{entity}}", **definition)
+        api.add(f"{method} /data/{{entity}}/{{id}}", **definition)
+    api.add("POST /data/{entity}", **definition)
+
+
+async def test_the_dry_run_and_the_scan_write_only_own_records_of_an_enumerated_collection(api: DocumentedApi) -> None:
+    add_entities(api)
+    creation = 'POST /data/tasks {"name": "${unique}"}'
+    options = OperationOptions(path_values={"entity": "tasks"})
+    dry_run = await api.generate(creation, operations=options, is_dry_run=True)
+    generation = await api.generate(creation, operations=options)
+
+    on_record = [f"{method} /data/{{entity}}/{{id}}" for method in ("GET", "PATCH", "DELETE")]
+    assert dry_run.flows == generation.flows == [["(POST /data/{entity})", *on_record]]
+    on_all_records = dict.fromkeys(["PATCH /data/{entity}", "DELETE /data/{entity}"], Gap.NOT_OWN_RECORD)
+    assert dry_run.left_out == generation.left_out == on_all_records
+    assert not any("projects" in path for _, path, _ in api.received)
+    assert {method for method, path, _ in api.received if path == "/data/tasks"} == {"GET", "POST"}
+    assert {tuple(body) for method, _, body in api.received if method == "PATCH"} == {("name",)}
+
+
+async def test_an_alias_beside_the_identifiers_of_records_names_no_collection(api: DocumentedApi) -> None:
+    api.add_collection("/orders")
+    schema = {"anyOf": [{"enum": ["latest"]}, NUMBER]}
+    api.add("POST /orders/{order_id}/pay", parameters=[{"in": "path", "name": "order_id", "schema": schema}])
+    assert not (await api.generate()).left_out
+    assert not api.bodies_of("POST /orders/latest/pay")
+
+
 # ---- Only what the scan has created is changed
 
 
