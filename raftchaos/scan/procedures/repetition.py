@@ -316,10 +316,12 @@ class SimultaneousRun(Repetition):
             lambda: gate.arrivals > 1 or first.has_ended or second.has_ended, _CONNECT_SECONDS
         )
         await _settle()  # The service accepts the connections.
+        # A copy that is not at the gate leaves on its own, and so may miss the other even in an event loop.
+        may_miss = self._blocked is Blocked.EVENT_LOOP and gate.arrivals <= 1
         async with self._health.frozen():
             gate.open()
             await _settle()  # The requests arrive.
-        self._hold = Hold(second.sent_at, SecondCopy.SIMULTANEOUS, self._blocked)
+        self._hold = Hold(second.sent_at, SecondCopy.SIMULTANEOUS, Blocked.SERVICE if may_miss else self._blocked)
         return True
 
     def _trace(self) -> tuple[Call, ...]:

@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Final
@@ -9,6 +10,11 @@ from typing import Final
 import psutil
 
 _SHELLS: Final = frozenset({"sh", "bash", "dash", "ash", "zsh", "busybox"})
+_EVENT_LOOP_RUNTIMES: Final = re.compile(r"node|bun|deno|python|pypy")
+"""The starts of the names of the programs whose main thread runs all of an event loop's code.
+
+Go uses epoll too, and may run a request on its main thread. But it runs the next one on another thread, in parallel.
+"""
 
 
 def main_processes(process: psutil.Process) -> list[psutil.Process]:
@@ -67,18 +73,21 @@ def listening_ports(processes: Iterable[psutil.Process]) -> set[int]:
 def is_only_event_loop(process_id: int, thread_id: int) -> bool:
     """Return whether a thread is an event loop that serves all requests at its ports, as in one process of Node.js.
 
-    That is the main thread of a process that uses epoll, and that has no sibling at the same ports.
+    That is the main thread of a known runtime that uses epoll, and that has no sibling or child at the same ports.
     """
     if thread_id != process_id:
         return False
     try:
         process = psutil.Process(process_id)
         siblings = [other for other in psutil.Process(process.ppid()).children() if other != process]
+        relatives = [*siblings, *process.children(recursive=True)]
+        is_known_runtime = _EVENT_LOOP_RUNTIMES.match(Path(process.exe()).name) is not None
         descriptors = list(Path(f"/proc/{process_id}/fd").iterdir())
     except psutil.Error, OSError:
         return False
     ports = listening_ports([process])
-    return bool(ports) and any(map(_is_epoll, descriptors)) and ports.isdisjoint(listening_ports(siblings))
+    is_only_listener = bool(ports) and ports.isdisjoint(listening_ports(relatives))
+    return is_known_runtime and is_only_listener and any(map(_is_epoll, descriptors))
 
 
 def _is_epoll(descriptor: Path) -> bool:

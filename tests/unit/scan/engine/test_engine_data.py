@@ -4,13 +4,18 @@ These tests of planning and procedures look only at the result, the data and cou
 Each takes up to a second, so `make test` leaves out those with the marker `simulation`.
 """
 
+import contextlib
+
 import pytest
 
 from raftchaos.common.verdict import Verdict
+from raftchaos.probes.http.send_gate import SendGate
 from raftchaos.scan.checks import recovery
 from raftchaos.scan.checks.framework.check import Check
 from raftchaos.scan.checks.framework.registry import select_checks
+from raftchaos.scan.history.requests import Blocked
 from raftchaos.scan.model.cases import Gap
+from raftchaos.scan.procedures import repetition
 from raftchaos.scan.results.scan_result import Finding, LearnedWrite, ScanResult
 from raftchaos.scan.results.sites import SiteKind
 from raftchaos.scan.wording.summary import build_scan_report
@@ -226,6 +231,21 @@ async def test_a_service_with_one_thread_is_not_tested_for_races(shop: Simulated
     assert result.coverage[SiteKind.COMMIT_POINT].untested == result.coverage[SiteKind.COMMIT_POINT].total
     assert {case.reason for case in result.not_tested} == {Gap.ONE_AT_A_TIME}
     assert {(counted.kind, counted.reason) for counted in result.sites} == {(SiteKind.COMMIT_POINT, Gap.ONE_AT_A_TIME)}
+
+
+@pytest.mark.parametrize("has_gate", [True, False])
+async def test_an_event_loop_is_tested_only_by_requests_that_leave_together(
+    shop: SimulatedShop, monkeypatch: pytest.MonkeyPatch, has_gate: bool
+) -> None:
+    shop.service.has_one_thread = True
+    blocked_by_hold = repetition.blocked_by_hold
+    monkeypatch.setattr(repetition, "blocked_by_hold", lambda *facts: blocked_by_hold(*facts) and Blocked.EVENT_LOOP)
+    if not has_gate:
+        monkeypatch.setattr(SendGate, "for_new_tasks", lambda _: contextlib.nullcontext())
+
+    result = await shop.scan("join", ["race_condition"])
+
+    assert {case.reason for case in result.not_tested} == (set() if has_gate else {Gap.ONE_AT_A_TIME})
 
 
 @pytest.mark.simulation
