@@ -61,7 +61,8 @@ def ineffective_writes(knowledge: Knowledge) -> list[str]:
     A good status proves little, since many services refuse a request with a redirect or with an error page. The writes
     of such a request have got no fault. A POST whose path suggests a query or a login need not write.
     """
-    candidates = (profile for profile in knowledge.working_profiles if profile.writes and not is_query(profile.name))
+    writers = (profile for profile in knowledge.working_profiles if profile.writes)
+    candidates = (profile for profile in writers if not is_query(profile.name.rstrip("/")))
     return [profile.name for profile in candidates if not _has_written(profile, knowledge.classifier)]
 
 

@@ -82,3 +82,8 @@ def test_a_write_that_never_wrote_prevents_a_pass(name: str, calls: list[Call], 
     obstacles = decide(ScanResult(operations=operations), Policy()).obstacles
     expected = [] if has_effect else [Gap.NEVER_WROTE]
     assert [reason.code for reason in obstacles if reason.subject == name] == expected
+
+
+def test_a_query_need_not_write_if_its_path_ends_with_a_slash() -> None:
+    knowledge = knowledge_of(profile("POST /orders/search/", [READ]), profile("POST /orders/", [READ]))
+    assert ineffective_writes(knowledge) == ["POST /orders/"]
