@@ -220,6 +220,17 @@ def _parse_shard(options: ScanOptions) -> Shard | None:
     return Shard(int(match[1]), int(match[2]))
 
 
+def _take_database_passwords() -> dict[str, str]:
+    """Remove the passwords from the environment, which the service and the flows would inherit, and return them."""
+    if os.environ.get(DATABASE_PASSWORD_VARIABLE):
+        raise UsageError(
+            f"{DATABASE_PASSWORD_VARIABLE} names no database, so the password might go to the wrong one",
+            hint=f"add the port, as in {DATABASE_PASSWORD_VARIABLE}_5432; a scan without it prints the name",
+        )
+    names = [name for name in os.environ if name.startswith(f"{DATABASE_PASSWORD_VARIABLE}_")]
+    return {name: os.environ.pop(name) for name in names}
+
+
 def _operation_options(options: ScanOptions) -> OperationOptions:
     if options.openapi is None and (options.included or options.excluded or options.path_values):
         raise UsageError("--include, --exclude and --path-value apply only to --openapi")
@@ -339,11 +350,7 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
         min_coverage=options.min_coverage,
         finds_source_lines=not options.no_locations,
         reads_rows=not options.no_rows,
-        # These leave the environment, which the service and the flows would inherit.
-        database_password=os.environ.pop(DATABASE_PASSWORD_VARIABLE, None) or None,
-        passwords_by_database={
-            name: os.environ.pop(name) for name in list(os.environ) if name.startswith(f"{DATABASE_PASSWORD_VARIABLE}_")
-        },
+        passwords_by_database=_take_database_passwords(),
         is_dry_run=options.dry_run,
     )
     if plan.compose is not None and not (plan.has_requests or worker):

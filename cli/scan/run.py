@@ -175,8 +175,8 @@ def _describe_notice(notice: ScanNotice) -> str:  # noqa: C901 - one flat case f
             return f"note: the command does not start the application of {file}, so it is scanned as a batch job."
         case plan.HooksLeftOut():
             return "note: the service exited with the hook that finds lines of code, so it now runs without that."
-        case plan.RowsNotice(dependency, login, unread_reason, server_message):
-            return describe_access(dependency, login, unread_reason, server_message)
+        case plan.RowsNotice(dependency, login, unread_reason, server_message, address):
+            return describe_access(dependency, login, unread_reason, server_message, address)
         case ComposeStep():
             return STEP_DESCRIPTIONS[notice]
         case _:

@@ -15,6 +15,7 @@ from raftchaos.scan.databases.scanned_databases import ScannedDatabases
 from raftchaos.scan.databases.server import ServerAddress
 from raftchaos.scan.databases.snapshots import TableSnapshot
 from raftchaos.scan.inputs.plan import ScanNotice
+from raftchaos.scan.model.settings import password_variable
 from raftchaos.scan.model.trace import Trace
 from tests.applications.installation import install_server
 from tests.support.proxy.recording_proxy import RecordingProxy
@@ -129,7 +130,8 @@ class ReadService:
         self.proxy.record()
         self._clients: list[SqlClient] = []
         address = ServerAddress(f"127.0.0.1:{port}", (f"127.0.0.1:{port}",))
-        self.rows = ScannedDatabases(lambda _: address, Passwords(lambda: settings, password), self.notices.append)
+        passwords = Passwords(lambda: settings, {password_variable(address.direct): password} if password else None)
+        self.rows = ScannedDatabases(lambda _: address, passwords, self.notices.append)
         self.run = self.connect()
         """Runs statements of the service."""
 

@@ -4,7 +4,8 @@ A password is taken only from settings that also name that server and that user,
 service sends it. Such settings are a connection string, or variables and options whose names differ only in their
 last word, such as `DB_HOST`, `DB_USER` and `DB_PASSWORD`.
 
-A password that the user gives goes to the server that its variable names or, if it names none, to the only one.
+A password that the user gives goes to the server that its variable names. That also holds for a single server, since
+the service may connect to another one at any time.
 """
 
 import contextlib
@@ -61,12 +62,10 @@ class Passwords:
     def __init__(
         self,
         settings: Callable[[], Iterable[Mapping[str, str]]],
-        given_password: str | None,
         passwords_by_database: Mapping[str, str] | None = None,
     ) -> None:
         """Take a function that returns the service's settings, with those first that override the others."""
         self._settings = settings
-        self._given_password = given_password
         self._passwords_by_database = passwords_by_database or {}
         self._servers: dict[str, CallProtocol] = {}
 
@@ -78,7 +77,7 @@ class Passwords:
         """Return a known server's password in the settings and that from the user, or only None if neither exists.
 
         Args:
-            addresses: The addresses under which the settings may name the server.
+            addresses: The addresses under which the settings may name the server. The user knows it by the first.
         """
         servers = dict(self._servers)  # The event loop may add to them meanwhile.
         protocol = servers[dependency]
@@ -91,9 +90,7 @@ class Passwords:
             if names_server and fields.get("user") == user and fields.get("password"):
                 from_settings = fields["password"]
                 break
-        given = self._passwords_by_database.get(password_variable(dependency))
-        if not given and len(servers) == 1:
-            given = self._given_password
+        given = self._passwords_by_database.get(password_variable(addresses[0]))
         passwords = dict.fromkeys(password for password in (from_settings, given) if password)
         return [*passwords] or [None]
 

@@ -201,7 +201,10 @@ class DatabaseServer:
         if not self._is_closed and (is_final or session.failure_count >= _MAX_FAILURES):
             _disconnect(session, now())
             session.unread_reason = reason
-            self._on_notice(RowsNotice(self._dependency, session.login, reason, message[:_MAX_MESSAGE_LENGTH] or None))
+            server = self._locate(self._dependency)
+            address = None if server is None else server.aliases[0]
+            detail = message[:_MAX_MESSAGE_LENGTH] or None
+            self._on_notice(RowsNotice(self._dependency, session.login, reason, detail, address))
 
     # ---- Logins
 

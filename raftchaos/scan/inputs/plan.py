@@ -117,10 +117,8 @@ class ScanPlan:
     """Whether findings get source locations, for which Python and Node.js load a small file of raftchaos."""
     reads_rows: bool = True
     """Whether the scan reads the rows of the databases that get faults."""
-    database_password: str | None = field(default=None, repr=False)
-    """The password for the service's only PostgreSQL or MySQL server, if its settings have none that works."""
     passwords_by_database: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """The passwords for one of several servers, by the `password_variable` of its dependency."""
+    """The passwords of PostgreSQL and MySQL servers, by the `password_variable` of their addresses."""
     recording_file: Path | None = None
     """The file to which the scan writes its observations; see `raftchaos.scan.recording`."""
     is_dry_run: bool = False
@@ -288,6 +286,8 @@ class RowsNotice:
     """The user and the database of the login, or None for SQLite."""
     unread_reason: UnreadReason | None = None
     server_message: str | None = None
+    address: str | None = None
+    """The address of a server that is not read, if it has one."""
 
 
 ScanNotice = (

@@ -8,7 +8,7 @@ from typing import Final
 from raftchaos.scan.model.roles import NO_OVERRIDES, TableOverrides
 
 DATABASE_PASSWORD_VARIABLE: Final = "RAFTCHAOS_DATABASE_PASSWORD"
-"""The environment variable with the password that the scan needs to read rows."""
+"""The start of the environment variables with the passwords that the scan needs to read rows."""
 MIN_COVERAGE_PERCENT: Final = 50
 """The share of the calls that a pass needs. They seldom show more than the commit points, which must all be tested."""
 CIRCUIT_BREAKER_FACTOR: Final = 6.5
@@ -60,6 +60,10 @@ class WorkerSettings:
     """The tables whose roles the user has named."""
 
 
-def password_variable(dependency: str) -> str:
-    """Return the name of the variable that gives the password of one database server among several."""
-    return f"{DATABASE_PASSWORD_VARIABLE}_{re.sub('[^A-Z0-9]', '_', dependency.upper())}"
+def password_variable(address: str) -> str:
+    """Return the name of the variable that gives the password of the database server at an address.
+
+    The name of its dependency would not do: of two PostgreSQL servers, the one that is called first is `postgresql`.
+    """
+    without_localhost = re.sub(r"^(localhost|127\.0\.0\.1|\[::1\]):", "", address)
+    return "_".join([DATABASE_PASSWORD_VARIABLE, *re.findall("[A-Z0-9]+", without_localhost.upper())])

@@ -25,8 +25,6 @@ A shorter value is usually a word such as `orders`, and counts only if it is nam
 def known_secrets(plan: ScanPlan, requests: Iterable[DeclaredRequest]) -> list[str]:
     """Return the credentials in the environment, the command and the secret files, and the values of the requests."""
     secrets = secrets_in(os.environ) + secrets_in_command(plan.command) + secrets_in_env_files(Path(), plan.command)
-    if plan.database_password is not None:
-        secrets.append(plan.database_password)
     secrets += filter(None, plan.passwords_by_database.values())
     data: list[object] = [dict(plan.openapi_headers), dict(plan.operations.path_values)]
     if plan.application is not None:

@@ -33,7 +33,11 @@ _LIMIT_SENTENCES: Final = {
 
 
 def describe_access(
-    dependency: str, login: DatabaseLogin | None, reason: UnreadReason | None, server_message: str | None
+    dependency: str,
+    login: DatabaseLogin | None,
+    reason: UnreadReason | None,
+    server_message: str | None,
+    address: str | None,
 ) -> str:
     """Return the notice that the scan reads the rows of a database or, with a reason, that it does not."""
     source = "SQLite" if login is None else f'database "{login.database}", user "{login.user}"'
@@ -42,14 +46,15 @@ def describe_access(
         return f"Reading {subject}. To turn that off, pass --no-rows."
     detail = "" if server_message is None or reason is UnreadReason.NO_PASSWORD else f": {server_message.rstrip('.')}"
     problem = f"note: {subject} are not read, because {_CAUSES[reason]}{detail}."
-    return paragraph(problem, "Only its statements are judged.", _advise([dependency], reason))
+    return paragraph(problem, "Only its statements are judged.", _advise(reason, address))
 
 
-def _advise(dependencies: Sequence[str], reason: UnreadReason) -> str:
+def _advise(reason: UnreadReason, address: str | None = None) -> str:
     """Return a sentence that says how to let the scan read some databases, or an empty string."""
     if reason in (UnreadReason.NO_PASSWORD, UnreadReason.LOGIN_REFUSED):
-        variables = " and ".join(map(password_variable, dependencies))
-        return f"Set {variables} to the password of the service's database user."
+        general = f"the server's variable, such as {password_variable('localhost:5432')} for localhost:5432,"
+        variable = general if address is None else password_variable(address)
+        return f"Set {variable} to the password of the service's database user."
     return "Raise its limit on connections." if reason is UnreadReason.FEW_CONNECTIONS else ""
 
 
@@ -58,7 +63,7 @@ def summarize_databases(databases: Sequence[DatabaseAccess]) -> str:
     sentences = []
     for reason, cause in _CAUSES.items():
         if names := [database.dependency for database in databases if database.unread_reason is reason]:
-            sentences += [f"The rows of {format_names(names)} were not read, because {cause}.", _advise(names, reason)]
+            sentences += [f"The rows of {format_names(names)} were not read, because {cause}.", _advise(reason)]
     tables = [table for database in databases for table in database.limited_tables]
     for limit, sentence in _LIMIT_SENTENCES.items():
         if names := list(dict.fromkeys(table.table for table in tables if table.limit is limit)):

@@ -55,7 +55,7 @@ class ScanEnvironment:
         self.sqlite = SqliteWatch()
         self.databases = ScannedDatabases(
             locate=self._server_address,
-            passwords=Passwords(self._service_settings, plan.database_password, plan.passwords_by_database),
+            passwords=Passwords(self._service_settings, plan.passwords_by_database),
             on_notice=lambda notice: self.on_notice(notice),
             is_enabled=plan.reads_rows,
         )

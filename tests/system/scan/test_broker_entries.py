@@ -55,7 +55,9 @@ async def test_a_password_is_taken_only_from_settings_that_name_the_redis(tmp_pa
         address = f"127.0.0.1:{port}"
 
         def login(settings: dict[str, str]) -> RedisLogin:
-            return Passwords(lambda: [settings], "of the database").redis_login([address])
+            return Passwords(lambda: [settings], {"RAFTCHAOS_DATABASE_PASSWORD_3306": "of the database"}).redis_login(
+                [address]
+            )
 
         assert await read_entries(address, login({"BROKER_URL": f"redis://:planted@localhost:{port}/1"})) == {}
         with pytest.raises(BrokerRefused):

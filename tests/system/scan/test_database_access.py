@@ -64,8 +64,9 @@ def project(server: SqlServer, tmp_path: Path) -> Project:
     return Project(tmp_path, account, url)
 
 
-def test_the_given_password_reaches_neither_the_service_nor_a_file(project: Project) -> None:
-    output, database = project.scan("--record=notes.scan.xz", "--verbose", **{PASSWORD_VARIABLE: PASSWORD})
+def test_the_given_password_reaches_neither_the_service_nor_a_file(project: Project, server: SqlServer) -> None:
+    variable = f"{PASSWORD_VARIABLE}_{server.port}"
+    output, database = project.scan("--record=notes.scan.xz", "--verbose", **{variable: PASSWORD})
     assert f'(database "{project.account}", user "{project.account}"). To turn that off, pass --no-rows.' in output
     assert "Not readable for the service's user: hidden." in output
     assert "unreadReason" not in database

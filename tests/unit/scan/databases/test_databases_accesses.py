@@ -56,5 +56,11 @@ def test_the_summary_names_a_few_of_the_tables() -> None:
 
 @pytest.mark.parametrize("reason", [reason for reason in UnreadReason if reason is not UnreadReason.NOT_NEEDED])
 def test_each_reason_has_its_words(reason: UnreadReason) -> None:
-    assert "are not read, because" in describe_access("db", DatabaseLogin("app", "shop"), reason, None)
+    assert "are not read, because" in describe_access("db", DatabaseLogin("app", "shop"), reason, None, None)
     assert summarize_databases([DatabaseAccess("db", reason)]).startswith("The rows of db were not read, because")
+
+
+def test_the_advice_names_the_variable_of_the_server() -> None:
+    reason = UnreadReason.NO_PASSWORD
+    advice = "Set RAFTCHAOS_DATABASE_PASSWORD_DB_5432 to"
+    assert advice in describe_access("db", DatabaseLogin("app", "shop"), reason, None, "db:5432")

@@ -18,7 +18,7 @@ def candidates(
     server: tuple[CallProtocol, str], *settings: Mapping[str, str], given: str | None = None
 ) -> list[str | None]:
     protocol, address = server
-    passwords = Passwords(lambda: settings, given)
+    passwords = Passwords(lambda: settings, {"RAFTCHAOS_DATABASE_PASSWORD_5432": given} if given else None)
     passwords.note_server("database", protocol)
     return passwords.candidates("database", [address], "app")
 
@@ -85,11 +85,11 @@ def test_the_given_password_follows_that_of_the_settings() -> None:
     assert candidates(POSTGRESQL, given="given") == ["given"]
 
 
-def test_among_several_servers_a_given_password_goes_only_to_the_one_that_it_names() -> None:
-    passwords = Passwords(list, "unnamed", {"RAFTCHAOS_DATABASE_PASSWORD_POSTGRES_5433": "named"})
-    for name in ("postgres", "postgres-5433"):
-        passwords.note_server(name, CallProtocol.POSTGRESQL)
-    assert passwords.candidates("postgres", ["127.0.0.1:5432"], "app") == [None]
+def test_a_given_password_goes_only_to_the_server_that_it_names() -> None:
+    passwords = Passwords(list, {"RAFTCHAOS_DATABASE_PASSWORD_5433": "named"})
+    passwords.note_server("postgres", CallProtocol.POSTGRESQL)
+    assert passwords.candidates("postgres", ["127.0.0.1:5432"], "app") == [None], "it is the only server so far"
+    passwords.note_server("postgres-5433", CallProtocol.POSTGRESQL)
     assert passwords.candidates("postgres-5433", ["127.0.0.1:5433"], "app") == ["named"]
 
 
