@@ -222,12 +222,7 @@ def _parse_shard(options: ScanOptions) -> Shard | None:
 
 def _take_database_passwords() -> dict[str, str]:
     """Remove the passwords from the environment, which the service and the flows would inherit, and return them."""
-    if os.environ.get(DATABASE_PASSWORD_VARIABLE):
-        raise UsageError(
-            f"{DATABASE_PASSWORD_VARIABLE} names no database, so the password might go to the wrong one",
-            hint=f"add the port, as in {DATABASE_PASSWORD_VARIABLE}_5432; a scan without it prints the name",
-        )
-    names = [name for name in os.environ if name.startswith(f"{DATABASE_PASSWORD_VARIABLE}_")]
+    names = [name for name in os.environ if name.startswith(DATABASE_PASSWORD_VARIABLE)]
     return {name: os.environ.pop(name) for name in names}
 
 

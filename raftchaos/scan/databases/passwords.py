@@ -4,8 +4,8 @@ A password is taken only from settings that also name that server and that user,
 service sends it. Such settings are a connection string, or variables and options whose names differ only in their
 last word, such as `DB_HOST`, `DB_USER` and `DB_PASSWORD`.
 
-A password that the user gives goes to the server that its variable names. That also holds for a single server, since
-the service may connect to another one at any time.
+A password that the user gives goes to the server that its variable names. One that names none applies only while the
+service has connected to a single server.
 """
 
 import contextlib
@@ -21,7 +21,7 @@ from urllib.parse import parse_qsl, unquote, urlsplit
 from raftchaos.common.network.address import parse_service, unix_socket_name
 from raftchaos.proxy.results.calls import CallProtocol
 from raftchaos.scan.databases.broker import RedisLogin
-from raftchaos.scan.model.settings import password_variable
+from raftchaos.scan.model.settings import DATABASE_PASSWORD_VARIABLE, password_variable
 
 _DEFAULT_PORTS: Final = {CallProtocol.POSTGRESQL: "5432", CallProtocol.MYSQL: "3306", CallProtocol.REDIS: "6379"}
 _SERVER_WORDS: Final = {
@@ -91,6 +91,8 @@ class Passwords:
                 from_settings = fields["password"]
                 break
         given = self._passwords_by_database.get(password_variable(addresses[0]))
+        if not given and len(servers) == 1:
+            given = self._passwords_by_database.get(DATABASE_PASSWORD_VARIABLE)
         passwords = dict.fromkeys(password for password in (from_settings, given) if password)
         return [*passwords] or [None]
 

@@ -118,7 +118,7 @@ class ScanPlan:
     reads_rows: bool = True
     """Whether the scan reads the rows of the databases that get faults."""
     passwords_by_database: Mapping[str, str] = field(default_factory=dict, repr=False)
-    """The passwords of PostgreSQL and MySQL servers, by the `password_variable` of their addresses."""
+    """The passwords of PostgreSQL and MySQL servers, by the names of their variables."""
     recording_file: Path | None = None
     """The file to which the scan writes its observations; see `raftchaos.scan.recording`."""
     is_dry_run: bool = False

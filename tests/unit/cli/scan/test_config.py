@@ -41,14 +41,11 @@ def test_a_typed_option_replaces_the_saved_one() -> None:
     assert (plan.settings.timeout_seconds, plan.command[0]) == (5, "uvicorn")
 
 
-def test_a_database_password_must_name_its_database(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("RAFTCHAOS_DATABASE_PASSWORD_3306", "named")
-    assert plan_from_arguments([]).passwords_by_database == {"RAFTCHAOS_DATABASE_PASSWORD_3306": "named"}
-    assert "RAFTCHAOS_DATABASE_PASSWORD_3306" not in os.environ
-
-    monkeypatch.setenv("RAFTCHAOS_DATABASE_PASSWORD", "unnamed")
-    with pytest.raises(UsageError, match="names no database"):
-        plan_from_arguments([])
+@pytest.mark.parametrize("variable", ["RAFTCHAOS_DATABASE_PASSWORD", "RAFTCHAOS_DATABASE_PASSWORD_3306"])
+def test_a_database_password_leaves_the_environment(variable: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(variable, "given")
+    assert plan_from_arguments([]).passwords_by_database == {variable: "given"}
+    assert variable not in os.environ
 
 
 def test_the_roles_of_tables_can_be_saved() -> None:

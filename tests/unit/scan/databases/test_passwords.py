@@ -85,6 +85,14 @@ def test_the_given_password_follows_that_of_the_settings() -> None:
     assert candidates(POSTGRESQL, given="given") == ["given"]
 
 
+def test_a_password_that_names_no_server_applies_only_to_a_single_one() -> None:
+    passwords = Passwords(list, {"RAFTCHAOS_DATABASE_PASSWORD": "unnamed"})
+    passwords.note_server("postgres", CallProtocol.POSTGRESQL)
+    assert passwords.candidates("postgres", ["127.0.0.1:5432"], "app") == ["unnamed"]
+    passwords.note_server("postgres-5433", CallProtocol.POSTGRESQL)
+    assert passwords.candidates("postgres-5433", ["127.0.0.1:5433"], "app") == [None]
+
+
 def test_a_given_password_goes_only_to_the_server_that_it_names() -> None:
     passwords = Passwords(list, {"RAFTCHAOS_DATABASE_PASSWORD_5433": "named"})
     passwords.note_server("postgres", CallProtocol.POSTGRESQL)
