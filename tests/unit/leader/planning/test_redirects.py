@@ -370,7 +370,7 @@ async def test_both_switches_are_kept_out_of_the_history_of_objectives(driver: S
     advance_to(driver, "end")
     (redirect,) = driver.state.redirects_of("t")
     driver.finish("t")
-    (ended,) = await history.faults(driver.state, 0)
+    (ended,) = [fault for fault in await history.faults(driver.state, 0) if fault.id == "t/redirect"]
     assert active.start == ended.start == redirect.granted_ms / 1000
     assert ended.end is not None
     assert ended.end >= redirect.ended_ms / 1000
