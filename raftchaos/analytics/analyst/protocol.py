@@ -122,6 +122,8 @@ class ClusterFaults(Record, frozen=True, tag=True):
     """The active and past faults of all nodes, any of which may affect an objective."""
 
     faults: tuple[KnownFault, ...]
+    peer_hosts: frozenset[str]
+    """The names and addresses of the hosts of all peers."""
 
 
 ObjectiveInput = ObjectivesUpdate | ObjectiveReadings | ClusterFaults

@@ -370,6 +370,7 @@ class AnalystService:
                     self._objectives.add_readings(content)
                 case ClusterFaults():
                     self._objectives.set_faults(content.faults)
+                    self._objectives.set_peer_hosts(content.peer_hosts)
         except RaftchaosError as error:
             return _failure(delivery, error)
         return QueryResult(delivery.query_id, b"")

@@ -11,6 +11,7 @@ from raftchaos.analytics.insights.assessment import worst_first
 from raftchaos.analytics.insights.tracker import InsightTracker
 from raftchaos.analytics.lifetimes import Lifetime
 from raftchaos.analytics.objectives.countdown import CountdownSeries
+from raftchaos.analytics.objectives.exposure import KnownHosts
 from raftchaos.analytics.objectives.messages import HISTORY_STEP, ObjectiveReadings, ObjectiveReport
 from raftchaos.analytics.objectives.objective_series import ObjectiveSeries, QueryState
 from raftchaos.analytics.objectives.readings import Readings
@@ -58,6 +59,7 @@ class TrackedObjective:
         }
         self._series = {labels: renewed[series] for labels, series in self._series.items()}
         self.active_series = [renewed[series] for series in self.active_series]
+        self._note_hosts_of_series()
 
     def add(self, message: ObjectiveReadings) -> None:
         """Store readings, and note which series have ended."""
@@ -74,6 +76,7 @@ class TrackedObjective:
             self._ended_in_history = message.ended_series
         self._left_out = left_out_series(self.query.objective.name, message.infinite_series)
         self._retire(message.idle_series, message.infinite_series)
+        self._note_hosts_of_series()
 
     def analysis(self) -> ObjectiveAnalysis:
         """Return the results of each series' last refresh."""
@@ -85,6 +88,10 @@ class TrackedObjective:
             anomalies=tuple(anomaly for series in self.active_series for anomaly in series.open_anomalies()),
             left_out=self._left_out,
         )
+
+    def _note_hosts_of_series(self) -> None:
+        hosts = frozenset(host for series in self._series.values() for host in series.exposure.hosts)
+        self.query.set_known_hosts(self.query.known_hosts._replace(of_series=hosts))
 
     def _retire(self, idle_labels: Iterable[Mapping[str, str]], infinite_labels: Iterable[Mapping[str, str]]) -> None:
         """Retire the series that have ended, and forget the longest retired ones if there are too many.
@@ -138,6 +145,7 @@ class AssignedObjectives:
         self._tracker = tracker
         self._clock = clock
         self._faults: Sequence[KnownFault] = ()
+        self._peer_hosts: frozenset[str] = frozenset()
 
     def set_objectives(self, objectives: Iterable[Objective]) -> None:
         """Replace the objectives. One keeps its readings unless its source has changed."""
@@ -147,6 +155,7 @@ class AssignedObjectives:
             tracked = previous.get(objective.name)
             if tracked is None or tracked.query.objective.source != objective.source:
                 query = QueryState(objective=objective, node=self._node, clock=self._clock, faults=self._faults)
+                query.set_known_hosts(KnownHosts(of_peers=self._peer_hosts))
                 tracked = TrackedObjective(query)
                 self._tracker.changed_objectives.add(objective.name)
             elif tracked.query.objective != objective:
@@ -162,6 +171,12 @@ class AssignedObjectives:
         self._faults = faults
         for tracked in self.objectives.values():
             tracked.query.set_faults(faults, tracked.query.window_seconds)
+
+    def set_peer_hosts(self, hosts: frozenset[str]) -> None:
+        """Replace the names and addresses of the hosts of all peers."""
+        self._peer_hosts = hosts
+        for tracked in self.objectives.values():
+            tracked.query.set_known_hosts(tracked.query.known_hosts._replace(of_peers=hosts))
 
     def add_readings(self, message: ObjectiveReadings) -> None:
         """Store the result of a query.

@@ -4,14 +4,15 @@ A fault changes the traffic, and that change travels with the calls from host to
 such as a latency, a queue or a number of connections. Memory and disks move only if the fault's traits say so, and
 they, like the CPU, only on the fault's own host. A fault that is confined to namespaces moves nothing in the others.
 
-Where the query or its labels do not tell, the fault counts.
+Where the query or its labels do not tell, the fault counts. Two different names alone do not tell, since Prometheus may
+know a host as `node-exporter`, or by the address of another network.
 """
 
 import functools
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftchaos.analytics.objectives.hosts import host_key, is_address
 from raftchaos.analytics.recording.faults import KnownFault
@@ -30,6 +31,16 @@ _STORAGE_ACTIVITY_WORDS: Final = frozenset({"io", "queue", "latency", "seconds"}
 _HOST_WORDS: Final = frozenset({"cpu", "node"})
 _NAMESPACE_LABELS: Final = ("namespace", "exported_namespace", "kubernetes_namespace", "k8s_namespace_name")
 _HOST_LABELS: Final = ("node", "nodename", "host", "hostname", "host_name", "k8s_node_name")
+_OUTSIDE_METRIC: Final = re.compile(r"(?:node|probe)_[^:]*")
+"""The metrics of node_exporter and blackbox_exporter, whose namespace is not that of what they measure."""
+
+
+class KnownHosts(NamedTuple):
+    """The names and addresses by which hosts can be recognized."""
+
+    of_peers: frozenset[str] = frozenset()
+    of_series: frozenset[str] = frozenset()
+    """Those in the labels of all series of one objective."""
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -42,13 +53,17 @@ class Exposure:
     """The names and addresses of the only host whose faults can move the series."""
     namespaces: frozenset[str]
 
-    def is_moved_by(self, fault: KnownFault) -> bool:
+    def is_moved_by(self, fault: KnownFault, known_hosts: KnownHosts) -> bool:
         """Return whether a fault can have moved the series."""
         if self.storage and self.storage.isdisjoint(fault.moved_storage):
             return False
         if self.namespaces and fault.namespaces and self.namespaces.isdisjoint(fault.namespaces):
             return False
-        return _may_be_same_host(self.hosts, fault.hosts)
+        if _may_be_same_host(self.hosts, fault.hosts):
+            return True
+        is_host_of_other_peer = bool(self.hosts & known_hosts.of_peers)
+        has_fault_other_series = bool(fault.hosts & known_hosts.of_series)
+        return not (is_host_of_other_peer or has_fault_other_series)
 
 
 def exposure_of(objective: Objective, labels: Mapping[str, str]) -> Exposure:
@@ -56,6 +71,8 @@ def exposure_of(objective: Objective, labels: Mapping[str, str]) -> Exposure:
     selectors = _selectors_of(objective.source.query) if isinstance(objective.source, PrometheusSource) else ()
     labels = {**_fixed_labels(selectors), **labels}
     namespaces = frozenset(labels[name] for name in _NAMESPACE_LABELS if labels.get(name))
+    if any(_OUTSIDE_METRIC.fullmatch(selector.name) for selector in selectors):
+        namespaces = frozenset()
     if objective.kind is not ObjectiveKind.SATURATION:
         return Exposure(storage=frozenset(), hosts=frozenset(), namespaces=namespaces)
     words = {word for selector in selectors for word in re.split(r"[\W_]", selector.name.lower())}

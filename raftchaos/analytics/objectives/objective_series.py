@@ -24,7 +24,7 @@ from raftchaos.analytics.insights.tracked_series import RECENT_READINGS, LatestR
 from raftchaos.analytics.insights.transitions import DECISIVE_SHORT_READINGS, ShortWindow
 from raftchaos.analytics.insights.wording import with_wording
 from raftchaos.analytics.lifetimes import Lifetime
-from raftchaos.analytics.objectives.exposure import Exposure, exposure_of
+from raftchaos.analytics.objectives.exposure import Exposure, KnownHosts, exposure_of
 from raftchaos.analytics.objectives.readings import FaultPeriods, Readings, usable_part
 from raftchaos.analytics.objectives.units import unit_of_objective
 from raftchaos.analytics.recording.faults import KnownFault
@@ -86,6 +86,7 @@ class QueryState:
     """The latest time for which the query's result has arrived."""
     ended_series: tuple[Lifetime, ...] = ()
     """The series that have ended lately, and may have gone on under other labels."""
+    known_hosts: KnownHosts = field(default_factory=KnownHosts)
     _fault_periods: dict[Exposure, FaultPeriods] = field(default_factory=dict)
 
     def set_faults(self, faults: Sequence[KnownFault], window_seconds: float) -> None:
@@ -94,10 +95,17 @@ class QueryState:
         self.window_seconds = window_seconds
         self._fault_periods.clear()
 
+    def set_known_hosts(self, known_hosts: KnownHosts) -> None:
+        """Replace the names by which the hosts of the faults and of the series are told apart."""
+        if known_hosts != self.known_hosts:
+            self.known_hosts = known_hosts
+            self._fault_periods.clear()
+
     def fault_periods(self, exposure: Exposure) -> FaultPeriods:
         """Return the periods of the faults that can have moved the series with an exposure."""
         if exposure not in self._fault_periods:
-            self._fault_periods[exposure] = FaultPeriods(filter(exposure.is_moved_by, self.faults), self.window_seconds)
+            faults = [fault for fault in self.faults if exposure.is_moved_by(fault, self.known_hosts)]
+            self._fault_periods[exposure] = FaultPeriods(faults, self.window_seconds)
         return self._fault_periods[exposure]
 
 
@@ -111,7 +119,7 @@ class ObjectiveSeries(TrackedSeries):
         super().__init__(metric, objective.name, NoInsightReason.MODEL_PENDING)
         self.labels = labels
         self.readings = readings
-        self._exposure = exposure_of(objective, labels)
+        self.exposure = exposure_of(objective, labels)
         self._query = query
         self._limits = _limits_of(objective)
         self._monitor = SeriesMonitor(
@@ -144,7 +152,7 @@ class ObjectiveSeries(TrackedSeries):
     @property
     def fault_periods(self) -> FaultPeriods:
         """The periods in which faults can have moved the series."""
-        return self._query.fault_periods(self._exposure)
+        return self._query.fault_periods(self.exposure)
 
     @property
     def is_analyzed(self) -> bool:

@@ -7,12 +7,11 @@ from typing import Final
 from raftchaos.analytics.analyst.protocol import ClusterFaults, ObjectivesUpdate
 from raftchaos.analytics.analyst.supervisor import AnalystProcess
 from raftchaos.analytics.objectives.messages import HISTORY_SECONDS, ObjectiveReadings
-from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.spec.objective import Objective
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.node.context import PeerContext
-from raftchaos.node.objectives.cluster_faults import ClusterFaultHistory
+from raftchaos.node.objectives.cluster_faults import ClusterFaultHistory, hosts_of
 from raftchaos.node.wakeups import wait_for_state, watch_state
 
 log = logging.getLogger(__name__)
@@ -30,12 +29,12 @@ class AnalystInput:
         self._analyst = analyst
         self._lock = asyncio.Lock()
         self._fault_history = ClusterFaultHistory()
-        self._faults: tuple[KnownFault, ...] = ()
+        self._faults = ClusterFaults((), frozenset())
         self._state_of_faults: ClusterState | None = None
         self._analyst_restarts = analyst.restarts
         # What the analyst has, or None if it has not confirmed the latest message.
         self._sent_objectives: tuple[Objective, ...] | None = ()
-        self._sent_faults: tuple[KnownFault, ...] | None = ()
+        self._sent_faults: ClusterFaults | None = self._faults
 
     async def deliver(self, readings: ObjectiveReadings) -> None:
         """Wait until the analyst has stored readings. Raises like `AnalystProcess.deliver`."""
@@ -71,9 +70,10 @@ class AnalystInput:
             return
         state = self._peer.state
         if state is not self._state_of_faults:
-            self._faults = await self._fault_history.faults(state, self._peer.clock.wall() - HISTORY_SECONDS)
+            faults = await self._fault_history.faults(state, self._peer.clock.wall() - HISTORY_SECONDS)
+            self._faults = ClusterFaults(faults, hosts_of(state.nodes, state.nodes))
             self._state_of_faults = state
         if self._faults != self._sent_faults:
             self._sent_faults = None
-            await self._analyst.deliver(ClusterFaults(self._faults))
+            await self._analyst.deliver(self._faults)
             self._sent_faults = self._faults

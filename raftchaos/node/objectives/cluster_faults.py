@@ -70,10 +70,10 @@ def _faults_of_finished_task(task: FinishedTask, nodes: Mapping[str, Node]) -> l
     targets = () if task.nodes_omitted > 0 else task.nodes
     if "runs" in task.omitted_details and task.started_ms:
         whole = KnownFault(task.id, task.started_ms / 1000, (task.recovery_started_ms or task.ended_ms) / 1000)
-        faults.append(_with_reach(whole, all_types, task.confined_to, _hosts_of(targets, nodes)))
+        faults.append(_with_reach(whole, all_types, task.confined_to, hosts_of(targets, nodes)))
     if task.redirected_since_ms is not None:
         redirect = KnownFault(f"{task.id}/redirect", task.redirected_since_ms / 1000, task.ended_ms / 1000)
-        redirect = _with_reach(redirect, all_types, task.confined_to, _hosts_of(targets, nodes))
+        redirect = _with_reach(redirect, all_types, task.confined_to, hosts_of(targets, nodes))
         faults.append(replace(redirect, moved_storage=frozenset()))
     return faults
 
@@ -89,7 +89,7 @@ def _by_step(runs: Iterable[Run]) -> dict[int, list[Run]]:
 def _faults_of_step(
     runs: Sequence[Run], fault_types: Collection[str], namespaces: Collection[str], nodes: Mapping[str, Node]
 ) -> list[KnownFault]:
-    hosts = _hosts_of({run.node for run in runs}, nodes)
+    hosts = hosts_of({run.node for run in runs}, nodes)
     return [_with_reach(fault, fault_types, namespaces, hosts) for fault in _faults_of_runs(runs)]
 
 
@@ -108,7 +108,7 @@ def _with_reach(
     )
 
 
-def _hosts_of(names: Iterable[str], nodes: Mapping[str, Node]) -> frozenset[str]:
+def hosts_of(names: Iterable[str], nodes: Mapping[str, Node]) -> frozenset[str]:
     """Return the names and addresses of the hosts of some nodes, or nothing if one of them has been removed."""
     texts = []
     for name in names:

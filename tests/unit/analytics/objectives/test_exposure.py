@@ -5,7 +5,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from raftchaos.analytics.objectives.exposure import exposure_of
+from raftchaos.analytics.objectives.exposure import KnownHosts, exposure_of
 from raftchaos.analytics.recording.faults import KnownFault
 from raftchaos.analytics.resources.catalog import built_in_entries
 from raftchaos.analytics.resources.queries import objective_query
@@ -31,7 +31,8 @@ def fault(fault_type: str, start: float = 0.0, **reach: Any) -> KnownFault:
 
 def is_moved(query: str, by: KnownFault, kind: str = "saturation", **labels: str) -> bool:
     source = PrometheusSource("http://prometheus", query)
-    return exposure_of(Objective(name="a", kind=ObjectiveKind(kind), source=source), labels).is_moved_by(by)
+    exposure = exposure_of(Objective(name="a", kind=ObjectiveKind(kind), source=source), labels)
+    return exposure.is_moved_by(by, KnownHosts(of_peers=frozenset({"web1", "10.0.0.1", "db1", "10.0.0.2"})))
 
 
 @pytest.mark.parametrize(
@@ -64,6 +65,9 @@ def test_any_fault_moves_a_load_or_an_unknown_query(query: str) -> None:
         ({"instance": "localhost:9100"}, True),
         ({"instance": "[::1]:9100"}, True),
         ({}, True),
+        ({"instance": "node-exporter:9100"}, True),
+        ({"instance": "192.168.7.1:9100"}, True),
+        ({"instance": "redis://web1:6379"}, True),
         ({"instance": "10.244.0.7:9100", "namespace": "shop"}, True),
         ({"instance": "db1:9100"}, False),
         ({"instance": "10.0.0.2:9100"}, False),
@@ -88,6 +92,45 @@ def test_a_confined_fault_hides_only_its_namespaces() -> None:
     assert is_moved('sum(errors{namespace="batch"}) / sum(requests)', in_shop, "errors")
     assert not is_moved("errors", in_shop, "errors", namespace="batch")
     assert not is_moved('sum(errors{namespace="batch"})', in_shop, "errors")
+
+
+def test_the_namespace_of_an_exporter_says_nothing_about_what_it_measures() -> None:
+    in_shop = fault("pod_kill", namespaces=["shop"])
+    assert is_moved("probe_duration_seconds", in_shop, "latency", namespace="monitoring")
+    assert is_moved("node_memory_Active_bytes", in_shop, namespace="monitoring")
+    assert not is_moved("node_namespace_pod_container:container_memory_rss", in_shop, namespace="batch")
+
+
+@pytest.mark.parametrize(
+    ("hosts", "peer_hosts", "hidden"),
+    [
+        (["alias", "db1"], ["web1"], {"alias", "db1"}),
+        (["alias", "db1"], ["web1", "db1"], {"alias"}),
+        (["web1", "db1"], ["web1"], {"web1"}),
+    ],
+)
+def test_a_filled_disk_raises_no_warning_whatever_its_host_is_called(
+    hosts: list[str], peer_hosts: list[str], hidden: set[str]
+) -> None:
+    def filling(times: Any) -> Any:
+        return line(20)(times) + np.maximum(0, times) / 30
+
+    tracker = SimulatedObjectives()
+    tracker.set_peer_hosts(frozenset(peer_hosts))
+    tracker.set_objectives([objective("disk", below=90)])
+    tracker.set_faults([fault("disk_fill", NOW, hosts=["web1"])])
+    shapes = dict.fromkeys(hosts, filling)
+    for message in history("disk", shapes, 7200):
+        tracker.add_readings(message)
+    fit(tracker)
+    tracker.add_readings(readings("disk", shapes, 0, 1200))
+    fit(tracker, NOW + 1200)
+    for series in tracker.get("disk").active_series:
+        if series.labels["host"] in hidden:
+            assert series.missing is NoInsightReason.FAULT_ACTIVE
+        else:
+            assert series.insight is not None
+            assert series.insight.status is InsightStatus.APPROACHING
 
 
 def tracking(name: str, shape: Shape) -> SimulatedObjectives:
