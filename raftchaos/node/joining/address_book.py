@@ -34,7 +34,8 @@ async def keep_address_book(settings: PeerSettings, peer: PeerContext) -> None:
         book = AddressBook(
             node=peer.name, address=settings.listen, socket=_socket(settings), members=members, tls=_tls_files(settings)
         )
-        await asyncio.to_thread(note_members, settings.data_dir, members.values())
+        if not settings.join:  # With `--join`, a peer that has lost its data joins again by itself.
+            await asyncio.to_thread(note_members, settings.data_dir, members.values())
         try:
             await asyncio.to_thread(write_address_book, settings.data_dir, book)
         except (RaftchaosError, OSError) as error:  # The next change brings another attempt.

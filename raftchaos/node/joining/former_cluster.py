@@ -1,7 +1,7 @@
 """Keeps a first peer that has lost its data directory from founding a second cluster.
 
 The first peer of a cluster has no `--join`, so its settings alone cannot tell a first start from one after a loss. A
-member therefore also notes the other members outside of its data directory, in its user's state directory.
+peer without `--join` therefore notes the other members outside of its data directory, in its user's state directory.
 """
 
 import asyncio
@@ -37,16 +37,16 @@ def note_members(data_dir: Path, addresses: Collection[str]) -> None:
 async def refuse_second_cluster(data_dir: Path) -> None:
     """Raise `Conflict` if an empty data directory had a cluster that may still exist.
 
-    A member on another machine may only be down, so its silence proves nothing. A cluster that was all on this machine
-    counts as deleted once none of its peers listens.
+    This also deletes the notes of all clusters that have ended, because each one in a temporary folder leaves its own.
     """
     try:
         note = _note_file(data_dir)
-        addresses = (await asyncio.to_thread(note.read_text)).split()
-        hosts = [parse_address(address)[0] for address in addresses]
-    except HostEnvironmentError, OSError, UsageError, ValueError:  # There is no usable note.
+        notes = await asyncio.to_thread(lambda: list(note.parent.iterdir()))
+    except HostEnvironmentError, OSError:  # There are no notes.
         return
-    if all(map(is_loopback, hosts)) and not any(await asyncio.gather(*map(is_listening, addresses))):
+    members_by_note = {path: await _remaining_members(path) for path in notes}
+    addresses = members_by_note.get(note)
+    if not addresses:
         return
     raise Conflict(
         f"{data_dir} has no data, but its peer was in a cluster with {join_names(addresses)}, "
@@ -57,6 +57,22 @@ async def refuse_second_cluster(data_dir: Path) -> None:
             f"rm {shlex.quote(str(note))}",
         ),
     )
+
+
+async def _remaining_members(note: Path) -> list[str]:
+    """Return the addresses in a note. If its cluster has ended or it is unusable, return none.
+
+    A member on another machine may only be down, so its silence proves nothing. A cluster that was all on this machine
+    has ended once none of its peers listens, and its note is then deleted.
+    """
+    with contextlib.suppress(OSError, UsageError, ValueError):
+        addresses = (await asyncio.to_thread(note.read_text)).split()
+        hosts = [parse_address(address)[0] for address in addresses]
+        if not all(map(is_loopback, hosts)) or any(await asyncio.gather(*map(is_listening, addresses))):
+            return addresses
+        if addresses:  # An empty file is a note that another peer is writing.
+            await asyncio.to_thread(note.unlink)
+    return []
 
 
 def _note_file(data_dir: Path) -> Path:

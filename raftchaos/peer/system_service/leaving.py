@@ -28,6 +28,7 @@ from raftchaos.common.system.files import is_locked
 from raftchaos.faults.journal.offline_revert import revert_all
 from raftchaos.node.config import PeerSettings, load_settings, peer_settings
 from raftchaos.node.data_directory import read_identity
+from raftchaos.node.joining.former_cluster import note_members
 from raftchaos.peer.system_service import unit
 from raftchaos.proxy.control.inherited import shut_down_inherited
 
@@ -106,6 +107,7 @@ def leave(*, force: bool) -> Departure:
     revert_faults()  # A run may have begun since the first revert.
     if has_unit:
         unit.systemctl("disable")
+    note_members(SERVICE_DATA_DIR, ())  # The note would outlast a purge, and bar the next installation's cluster.
     deletes_data = force or membership in (Membership.NONE, Membership.REMOVED)
     if deletes_data:
         delete_data()
