@@ -25,9 +25,9 @@ lazy from raftchaos.peer.recovery.rollback import Rollback, roll_back
 def command(data_dir: Path | None, output: str) -> None:
     """Return the data of this machine's stopped peer to the release before its last upgrade.
 
-    Run this with the later release, and then install the earlier one. The cluster's state and the audit trail go back
-    to the time of the upgrade, and their later versions are kept in the folder rolled-back-N. Proxies, recorded
-    metrics, reports, keys and secrets stay. Any faults are reverted first. If the command is interrupted, repeat it.
+    Run this with the later release, and then install the earlier one. The cluster's state, reports and audit trail go
+    back to the time of the upgrade, and their later versions are kept in the folder rolled-back-N. Proxies, recorded
+    metrics, keys and secrets stay. Any faults are reverted first. If the command is interrupted, repeat it.
 
     If that undoes a drain, a freeze or another restriction, the command names it, and the cluster starts halted.
 
@@ -69,4 +69,5 @@ def _steps_to_repeat(lost: LostSafeguards) -> list[str]:
         *(f"suspend, change or delete the schedule {name}" for name in lost.stopped_schedules),
         *(f"suspend, change or delete the suite {name}" for name in lost.stopped_suites),
         *(f"add the freeze {freeze} again" for freeze in lost.freezes),
+        *(f"nothing for {task}, which would have run again: the halt ends it" for task in lost.stopped_tasks),
     ]

@@ -3,6 +3,7 @@
 from msgspec import Struct, structs
 
 from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.experiments.statuses import TaskStatus
 
 
 class LostSafeguards(Struct, frozen=True, rename="camel"):
@@ -16,6 +17,8 @@ class LostSafeguards(Struct, frozen=True, rename="camel"):
     stopped_suites: tuple[str, ...] = ()
     """The same as `stopped_schedules`, for the suites with a schedule."""
     freezes: tuple[str, ...] = ()
+    stopped_tasks: tuple[str, ...] = ()
+    """The tasks and suite runs that have ended or been paused, and would inject their faults again."""
 
     def __bool__(self) -> bool:
         """Return whether anything is lost."""
@@ -38,11 +41,22 @@ def find_lost_safeguards(earlier: ClusterState, later: ClusterState, now_ms: int
         stopped_schedules=tuple(sorted(name for name, _ in stopped_schedules)),
         stopped_suites=tuple(sorted(name for name, _ in stopped_suites)),
         freezes=tuple(sorted(open_freezes - earlier.freezes.keys())),
+        stopped_tasks=tuple(sorted(_active_tasks(earlier) - _active_tasks(later))),
     )
 
 
 def _drained_nodes(state: ClusterState) -> set[str]:
-    return {name for name, node in state.nodes.items() if node.drained}
+    """Return the names of the drained hosts, including those that the autopilot has removed for being down."""
+    absent_hosts = {name for name, settings in state.host_settings.items() if settings.drained}
+    return absent_hosts | {name for name, node in state.nodes.items() if node.drained}
+
+
+def _active_tasks(state: ClusterState) -> set[str]:
+    """Return the IDs of the tasks and suite runs that may still inject a fault without being resumed."""
+    tasks = {
+        task.id for task in state.tasks.values() if task.final_status is None and task.status is not TaskStatus.PAUSED
+    }
+    return tasks | {run.id for run in state.suite_runs.values() if run.stop_reason is None}
 
 
 def _valid_tokens(state: ClusterState, now_ms: int) -> set[str]:

@@ -23,7 +23,7 @@ import itertools
 import os
 import shutil
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -211,17 +211,19 @@ def _prepare(data_dir: Path, release: EarlierRelease, now_ms: int) -> None:
     later_folder = copy / _LATER_FOLDER
     shutil.rmtree(later_folder, ignore_errors=True)
     later_folder.mkdir(mode=0o700)
+    committed_halts: Mapping[str, HaltRecord] = {}
     try:
         later = _replay(data_dir)
     except DataCorrupt, UnsupportedFormat:  # That may be the very reason for the rollback.
         lost_safeguards = None
     else:
         lost_safeguards = find_lost_safeguards(earlier_state, later.state, now_ms)
+        committed_halts = later.state.halts
         with contextlib.suppress(DiskFull):  # The Raft files have the same state.
             write_atomically(later_folder / BACKUP_FILE, _encode_backup(identity, later, now_ms))
     is_halted = lost_safeguards is None or bool(lost_safeguards)
     later_term = _term_of(data_dir)
-    _stage_halts(data_dir, identity.name, later_term, now_ms, adds_halt=is_halted)
+    _stage_halts(data_dir, identity.name, later_term, now_ms, committed_halts, adds_halt=is_halted)
     with contextlib.closing(HardStateFile(copy / VOTE_FILE)) as vote:
         vote.update(term=max(vote.state.term, later_term) + TERM_GAP, voted_for=None)
     folder_names = (f"rolled-back-{number}" for number in itertools.count(1))
@@ -275,9 +277,15 @@ def _term_of(data_dir: Path) -> int:
         return 0
 
 
-def _stage_halts(data_dir: Path, name: str, term: int, now_ms: int, *, adds_halt: bool) -> None:
-    """Carry over the halts in effect, which the peer proposes again at its start, and add one if asked to."""
-    halts = read_record(data_dir / _HALT_FILE, formats.HALTS, list[HaltRecord]) or []
+def _stage_halts(
+    data_dir: Path, name: str, term: int, now_ms: int, committed_halts: Mapping[str, HaltRecord], *, adds_halt: bool
+) -> None:
+    """Carry over the halts in effect, which the peer proposes again at its start, and add one if asked to.
+
+    The peer's file lacks a committed halt whose broadcast it has missed.
+    """
+    stored_halts = read_record(data_dir / _HALT_FILE, formats.HALTS, list[HaltRecord]) or []
+    halts = [*committed_halts.values(), *(halt for halt in stored_halts if halt.id not in committed_halts)]
     if adds_halt:
         # Peers of one term share the ID, so that one which goes back late does not renew a halt that has been lifted.
         reason = f"the rollback from {VERSION} has undone restrictions; repeat them, and run `raftchaos resume`"

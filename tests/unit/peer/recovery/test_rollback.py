@@ -151,6 +151,12 @@ def test_a_lost_drain_is_named_and_halts_the_cluster(data_dir: Path) -> None:
     assert [halt.partition("-")[0] for halt in halt_ids(data_dir)] == ["fire", "rollback"]
 
 
+def test_a_halt_that_the_peer_knows_only_from_the_log_stays_in_effect(data_dir: Path) -> None:
+    upgrade(data_dir, c.Halt(id="fire", reason="", origin="node-2"))
+    go_back(data_dir)
+    assert "fire" in halt_ids(data_dir)
+
+
 def test_damaged_later_data_does_not_bar_the_way_back(data_dir: Path) -> None:
     before = earlier_files(data_dir)
     upgrade(data_dir)
