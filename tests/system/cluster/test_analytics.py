@@ -33,6 +33,10 @@ def get_analytics(peer: PeerProcess, path: str) -> Any:
     return peer.get(f"/api/v1/analytics/{path}", timeout=25)
 
 
+FIRST_ANALYSIS_SECONDS = 100
+"""Anomalies are unknown until a whole minute of the clock has ended, and has been analyzed."""
+
+
 def health_with(peer: PeerProcess, *components: str) -> Any:
     """Return the health of a peer, or None until all of these components are known."""
     health = get_analytics(peer, "health")["health"]
@@ -48,6 +52,7 @@ def metric_value(peer: PeerProcess, name: str) -> float:
     return float(match[1])
 
 
+@pytest.mark.timeout(300)
 def test_a_peer_records_explains_and_persists_its_traffic(cluster: Cluster, shop: Shop) -> None:
     shop.start(1)
     peer = cluster["node-1"]
@@ -58,7 +63,7 @@ def test_a_peer_records_explains_and_persists_its_traffic(cluster: Cluster, shop
         60,
         "they are recorded",
     )
-    health = wait_until(lambda: health_with(peer, "errors", "anomalies"), 20, "there is a health")
+    health = wait_until(lambda: health_with(peer, "errors", "anomalies"), FIRST_ANALYSIS_SECONDS, "there is a health")
     assert health["score"] == pytest.approx(100 + sum(factor["impact"] for factor in health["factors"]))
     assert get_analytics(peer, "anomalies")["anomalies"] == []
     assert get_analytics(peer, "trends/total_events")["trend"]["metric"] == "total_events"
@@ -224,7 +229,8 @@ def test_warnings_appear_without_a_query_and_are_there_right_after_a_restart(clu
 
 def test_a_peer_without_traffic_analyzes_its_host(cluster: Cluster) -> None:
     peer = cluster.start(1)["node-1"]
-    wait_until(lambda: health_with(peer, "saturation", "anomalies"), 120, "the analyst reports")
+    health = wait_until(lambda: health_with(peer, "saturation"), 60, "the host has a score")
+    assert "anomalies" in health["unmeasuredComponents"], "the analyst of a new, idle peer has yet to run"
     assert 0 <= metric_value(peer, 'raftchaos_health_score{component="total"}') <= 100
     status = peer.cli("status").stdout
     assert re.search(r"^ *node-1 +active .* 0 +\d+ *$", status, re.M), status

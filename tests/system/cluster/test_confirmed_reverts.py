@@ -213,8 +213,14 @@ def test_revert_all_finds_a_frozen_peer_beside_the_folder_of_an_earlier_one(
     cluster: Cluster, machine: Machine, tmp_path: Path
 ) -> None:
     (tmp_path / "state" / "raftchaos" / default_name() / "undo").mkdir(parents=True)
-    cluster.submit(machine.stuck_experiment, cluster["node-2"])
-    wait_until((tmp_path / "active").exists, 60, "the fault is on")
+    task = cluster.submit(machine.stuck_experiment, cluster["node-2"])
+
+    def is_injected() -> bool:
+        (step,) = cluster["node-2"].get(f"/api/v1/tasks/{task}")["steps"]
+        return any(run["activeMs"] for run in step["runs"])
+
+    # While it injects, the peer locks the undo journal, and no command could record the revert.
+    wait_until(is_injected, 60, "the fault is on")
     machine.peer.signal(signal.SIGSTOP)
     for child in machine.peer.children():
         child.send_signal(signal.SIGSTOP)

@@ -5,6 +5,7 @@ import shutil
 
 import pytest
 
+from raftchaos.common.system.files import state_home
 from tests.support.processes.cluster_driver import (
     ApiError,
     Cluster,
@@ -112,6 +113,12 @@ def test_a_first_peer_whose_data_directory_is_gone_warns_of_its_old_cluster(
     founder.end()
     founder.wait_childless()
     shutil.rmtree(founder.data)
+    founder.start(extra=options)
+    assert founder.wait_exit(60) != 0
+    assert "would now create a second one" in " ".join(founder.output().split())
+
+    # A host that has also lost its note of the members founds a cluster, and warns of the old one.
+    shutil.rmtree(state_home() / "raftchaos-members")
     founder.start(extra=options)
     wait_until(lambda: "another cluster" in " ".join(founder.status()["unsafeReasons"]), 60, "the warning")
     assert "raftchaos node remove node-1" in " ".join(founder.status()["reasons"])
