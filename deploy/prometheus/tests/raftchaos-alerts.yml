@@ -494,6 +494,14 @@ tests:
               runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaosforecastblind
       - {eval_time: 42m, alertname: RaftchaosForecastBlind, exp_alerts: []}
 
+  - name: faults blind a series twice for 20 minutes, with a pause in between
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_forecast_blind_seconds{job="j", instance="a", series="requests"}', values: "0+60x20 0x5 0+60x20"}
+    alert_rule_test:
+      - {eval_time: 35m, alertname: RaftchaosForecastBlind, exp_alerts: []}
+      - {eval_time: 47m, alertname: RaftchaosForecastBlind, exp_alerts: []}
+
   - name: an analyst makes no progress
     interval: 1m
     input_series:
