@@ -5,6 +5,7 @@ import os
 import pty
 import re
 import select
+import shutil
 import socket
 import ssl
 import subprocess
@@ -28,6 +29,7 @@ from raftchaos.common.identity.certificates import (
 from raftchaos.common.identity.subjects import PEER, Subject, parse_subject_uri
 from raftchaos.common.identity.tokens import JOIN_PREFIX, new_join_token, parse_join_token
 from raftchaos.common.subprocesses.ports import free_port
+from raftchaos.common.system.files import state_home
 from raftchaos.node.joining.join import join_with_token
 from raftchaos.peer.start import JOIN_TOKEN_VARIABLE
 from tests.support.processes.cluster_driver import ApiError, Cluster, PeerProcess, wait_until
@@ -223,6 +225,7 @@ def test_a_founder_without_its_data_finds_no_cluster_under_its_members(cluster: 
     second = cluster["node-2"]
     first.kill()
     first.data.rename(cluster.root / "lost")
+    shutil.rmtree(state_home() / "raftchaos-members")  # With this note, it would refuse to found a cluster.
     first.start()
     wait_until(first.ready, 20, "the new cluster stands")
     members = first.status()["quorum"]["voters"]
