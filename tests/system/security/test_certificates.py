@@ -30,6 +30,8 @@ def certificate(peer: PeerProcess) -> x509.Certificate:
 
 def test_certificates_are_renewed_while_the_leader_is_killed(cluster: Cluster) -> None:
     short_lived(cluster, 3, 20)
+    folders = [peer.data / "identity" for peer in cluster.running()]
+    wait_until(lambda: all(any(folder.glob("authority-*.key")) for folder in folders), 10, "all have the CA's key")
     before = {peer.name: certificate(peer).serial_number for peer in cluster.running()}
     leader = cluster.leader()
     leader.kill()
