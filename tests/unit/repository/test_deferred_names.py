@@ -55,7 +55,7 @@ def unresolved_names(module: types.ModuleType) -> Iterator[str]:
                 annotationlib.call_evaluate_function(value.evaluate_value, annotationlib.Format.VALUE)
             else:
                 inspect.get_annotations(value, eval_str=isinstance(value, type))
-        except Exception as error:  # noqa: BLE001
+        except Exception as error:  # noqa: BLE001 - any error is a finding, which the test reports
             yield f"{module.__name__}.{value.__name__}: {error!r}"
 
 
