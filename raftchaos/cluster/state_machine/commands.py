@@ -59,6 +59,7 @@ from raftchaos.probes.results.response_shapes import TaskBaselines
 
 VERSION = 19
 """The format version of commands; see `raftchaos.common.records.formats` for when to raise it."""
+_VERSION_OF_0_5 = 18
 FIRST_RELEASE = "0.4.0"
 """The oldest release whose peers can be in a cluster with this one. All later ones support its commands."""
 
@@ -812,6 +813,11 @@ def decode_with_caller(data: bytes) -> tuple[Command, Caller | None]:
     if caller is not None and caller.role not in ASSIGNABLE_ROLES:
         raise _unknown_command_error(f"{envelope.kind!r} from a caller with the role {caller.role!r}")
     return command, caller
+
+
+def is_before_0_6(data: bytes) -> bool:
+    """Return whether a release before 0.6.0 has encoded a valid command."""
+    return record.unpack(data, _CommandEnvelope).version <= _VERSION_OF_0_5
 
 
 def _unknown_fields(fields: Raw, command_type: type[Command]) -> set[str]:

@@ -21,6 +21,7 @@ from raftchaos.cluster.state_machine.commands import (
     SubmitTask,
     UnknownCommandError,
     decode_with_caller,
+    is_before_0_6,
 )
 from raftchaos.cluster.state_machine.events import EventLog
 from raftchaos.common import limits
@@ -147,7 +148,7 @@ class ReplicatedState:
         self.kept_state = self.state if self.applied_index <= index and not self.incompatibility_reason else None
 
     def _execute(self, entry: CommittedEntry, command: Command, caller: Caller | None) -> CommandResult:
-        context = EntryContext(entry.index, entry.wall_ms, entry.term, caller)
+        context = EntryContext(entry.index, entry.wall_ms, entry.term, caller, is_before_0_6(entry.command))
         try:
             outcome = apply(self.state, command, context)
         except Exception as error:

@@ -33,6 +33,8 @@ class MappedService(ApiObject, frozen=True, kw_only=True):
     aliases: tuple[str, ...]
     """Other names that select the service."""
     instances: tuple[ServiceInstance, ...]
+    release: str | None = None
+    """A short digest of the program or image that runs, or null if that is unknown. A restart does not change it."""
 
     @property
     def nodes(self) -> tuple[str, ...]:

@@ -238,7 +238,7 @@ class _Replay:
             return {"ok": False}
         except commands.UnknownCommandError as error:
             raise UnsupportedFormat(f"entry {entry.index} of the log has an {error.message}") from None
-        context = EntryContext(entry.index, self._wall_ms, entry.term, caller)
+        context = EntryContext(entry.index, self._wall_ms, entry.term, caller, is_before_0_6=True)
         match command:
             case commands.WatchRecovery() if former.kind == "finishTask":
                 outcome = self._finish_as_0_3_0(command, context)

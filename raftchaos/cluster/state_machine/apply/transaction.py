@@ -43,6 +43,8 @@ class EntryContext(Struct, frozen=True):
     """The term of that leader."""
     caller: Caller | None = None
     """The API caller that sent the command, or None if raftchaos issued the command itself."""
+    is_before_0_6: bool = False
+    """Whether a release before 0.6.0 has written the entry. It must have the effect that it had then."""
 
 
 class CopyOnWriteDict[K, V](Mapping[K, V]):
