@@ -131,6 +131,8 @@ class CellStatus(StrEnum):
     """The cell has failed, and the experiment's file accepts that."""
     COULD_NOT_TELL = "couldNotTell"
     NOT_RUN = "notRun"
+    OUTDATED = "outdated"
+    """The cell's result is too old to count. A failure never is."""
     GONE = "gone"
     PASSED = "passed"
     DOES_NOT_APPLY = "doesNotApply"
@@ -170,6 +172,42 @@ class PastResult(ApiObject, frozen=True):
     outcome: CellOutcome
 
 
+class CellFigures(ApiObject, frozen=True, kw_only=True):
+    """What a fault has cost the service's clients. A figure is null if it was not measured."""
+
+    failed_share: float | None = None
+    """The share of `requests` that failed, from 0 to 1."""
+    failed_requests: int | None = None
+    requests: int | None = None
+    """The number of requests from the first fault until the end of the task."""
+    counted_ms: int | None = None
+    """The length of the period in which `requests` were counted."""
+    longest_wait_ms: int | None = None
+    """The longest time for which a client waited for a response."""
+    recovery_ms: int | None = None
+    """The time from the end of the faults until the service was healthy."""
+
+
+class Figure(StrEnum):
+    """A figure by which a cell can become weaker."""
+
+    FAILED_REQUESTS = "failedRequests"
+    LONGEST_WAIT = "longestWait"
+    RECOVERY = "recovery"
+
+
+class Weakening(ApiObject, frozen=True, kw_only=True):
+    """The figures of a result that are clearly worse than those in its cell's history."""
+
+    worse: tuple[Figure, ...]
+    usual: CellFigures
+    """The cell's typical figures before it became weaker."""
+    is_confirmed: bool = False
+    """Whether an earlier result was worse too. Until then this is a suspicion, for which a suite repeats the cell."""
+    is_new: bool = False
+    """Whether this is the result that has confirmed it. Only that result is reported as a change."""
+
+
 class CellJudgment(ApiObject, frozen=True, kw_only=True):
     """The result of one experiment, in codes and figures."""
 
@@ -196,6 +234,18 @@ class CellJudgment(ApiObject, frozen=True, kw_only=True):
     """Whether the service uses the dependency outside of requests, and no audit has looked for lost jobs."""
     outage_seconds: float | None = None
     """For a long outage, the time for which the dependency has refused connections."""
+    figures: CellFigures | None = None
+    weakening: Weakening | None = None
+
+    @property
+    def is_weaker(self) -> bool:
+        """Whether the cell's figures are worse than they used to be, and a repetition has confirmed that."""
+        return self.weakening is not None and self.weakening.is_confirmed
+
+    @property
+    def may_be_weaker(self) -> bool:
+        """Whether the cell's figures are worse for the first time, so that it should be repeated."""
+        return self.weakening is not None and not self.weakening.is_confirmed
 
     @property
     def is_service_broken(self) -> bool:
@@ -242,6 +292,14 @@ class MatrixCell(CellJudgment, frozen=True, kw_only=True):
     """Whether the experiment did not run, because its service or its dependency no longer runs anywhere."""
     attempts: int = 0
     """How often a suite run has tried the experiment. The cell shows the last attempt."""
+    is_carried_over: bool = False
+    """Whether the result is the cell's standing one from before this run. `ended_ms` gives its age."""
+    is_outdated: bool = False
+    """Whether the result is too old to count, unless it is a failure."""
+    is_of_earlier_release: bool = False
+    """Whether the service has had a new release since the result."""
+    past_figures: tuple[CellFigures, ...] = ()
+    """The figures of the cell's last few conclusive results, oldest first."""
 
     @property
     def is_accepted_failure(self) -> bool:
@@ -253,6 +311,8 @@ class MatrixCell(CellJudgment, frozen=True, kw_only=True):
         """How the cell counts in its run."""
         if self.outcome is CellOutcome.NOT_TESTED:
             return CellStatus.GONE if self.is_gone else CellStatus.NOT_RUN
+        if self.is_outdated and not (self.is_conclusive and self.verdict is Verdict.FAILED):
+            return CellStatus.OUTDATED
         if not self.is_applicable:
             return CellStatus.DOES_NOT_APPLY
         if not self.is_conclusive:
@@ -271,7 +331,12 @@ class MatrixCell(CellJudgment, frozen=True, kw_only=True):
 
     @property
     def has_changed(self) -> bool:
-        """Whether the experiment has run, and its verdict or its outcome differs from the earlier one."""
-        if self.earlier is None or self.verdict is None:
+        """Whether the experiment has just run, and its verdict or its outcome differs from the earlier one."""
+        if self.earlier is None or self.verdict is None or self.is_carried_over:
             return False
         return (self.verdict, self.outcome) != (self.earlier.verdict, self.earlier.outcome)
+
+    @property
+    def is_newly_weaker(self) -> bool:
+        """Whether the experiment has just run, and has confirmed that the cell is weaker."""
+        return self.weakening is not None and self.weakening.is_new and not self.is_carried_over

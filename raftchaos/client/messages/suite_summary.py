@@ -21,6 +21,8 @@ class ChangeKind(StrEnum):
     """How a cell differs from when it last passed or failed. The most urgent kind comes first."""
 
     NEWLY_FAILED = "newlyFailed"
+    WEAKER = "weaker"
+    """The cell's figures are clearly worse than they used to be, twice in a row."""
     OTHER_OUTCOME = "otherOutcome"
     """The verdict is the same as before."""
     UNDECIDED = "undecided"

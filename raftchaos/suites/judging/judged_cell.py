@@ -15,6 +15,7 @@ from raftchaos.experiments.cells import CellJudgment, MatrixCell
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.service import ServiceFinding, Suspect
 from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.suites.judging.compact import decode_judgment, encode_judgment, is_compact
 from raftchaos.verdicts.results.diagnosis import ClientDiagnosis
 
 
@@ -60,7 +61,7 @@ class JudgedCell(Record, frozen=True):
 
     judgment: CellJudgment
     grounds: Grounds | None
-    """None for a cell that 0.5.0 has stored. Its judgment is a `MatrixCell`, which has the sentences."""
+    """None if they were dropped, or if 0.5.0 has stored the cell as a `MatrixCell`, which has the sentences."""
 
 
 def encode_cell(cell: JudgedCell) -> bytes | None:
@@ -79,6 +80,15 @@ def _ever_shorter(cell: JudgedCell) -> Iterator[JudgedCell]:
     yield replace(without_cause, judgment=judgment)
 
 
+def without_grounds(encoded: bytes) -> bytes:
+    """Return a stored cell in a compact form without its grounds, which `decode_cell` reads.
+
+    A cell that cannot be decoded is returned as it is, and so is one of 0.5.0, whose sentences are its only grounds.
+    """
+    cell = decode_cell(encoded)
+    return encoded if cell is None or isinstance(cell.judgment, MatrixCell) else encode_judgment(cell.judgment)
+
+
 def decode_cell(encoded: bytes | None) -> JudgedCell | None:
     """Return a stored cell, or None if there is none or only a later release understands it."""
     if encoded is None:
@@ -86,6 +96,8 @@ def decode_cell(encoded: bytes | None) -> JudgedCell | None:
     try:
         if encoded.startswith(b"{"):  # 0.5.0 has stored its cells as JSON.
             return JudgedCell(msgspec.json.decode(encoded, type=MatrixCell), grounds=None)
+        if is_compact(encoded):
+            return JudgedCell(decode_judgment(encoded), grounds=None)
         return unpack(encoded, JudgedCell)
     except ValueError, msgspec.DecodeError:
         return None

@@ -25,10 +25,12 @@ _CELL_CLASSES: Final = {
     CellStatus.COULD_NOT_TELL: "inconclusive",
     CellStatus.DOES_NOT_APPLY: "unknown",
     CellStatus.NOT_RUN: "unknown",
+    CellStatus.OUTDATED: "unknown",
     CellStatus.GONE: "unknown",
 }
 _CHANGE_CLASSES: Final = {
     ChangeKind.NEWLY_FAILED: "failed",
+    ChangeKind.WEAKER: "failed",
     ChangeKind.OTHER_OUTCOME: "observed",
     ChangeKind.UNDECIDED: "inconclusive",
     ChangeKind.NEWLY_PASSED: "passed",

@@ -23,6 +23,7 @@ _STATUSES: Final = {
     CellStatus.ACCEPTED: Status.SKIPPED,
     CellStatus.DOES_NOT_APPLY: Status.SKIPPED,
     CellStatus.NOT_RUN: Status.SKIPPED,
+    CellStatus.OUTDATED: Status.SKIPPED,
 }
 _RUN_GROUP: Final = "run"
 
