@@ -10,7 +10,8 @@ from msgspec.structs import replace
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Record, pack
 from raftchaos.common.schema.api_body import ApiObject
-from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH
+from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.experiments.suite_plan import ServiceName, SuitePlan
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.schedules import SuiteSchedule
 from raftchaos.experiments.secrets import without_secrets
@@ -18,14 +19,13 @@ from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.probes.spec.resolved import BoundedName
 
 MAX_SUITE_EXPERIMENTS: Final = 300
-"""About as many as fit into one request, and into one entry of the log."""
+"""The handwritten experiments of a suite: about as many as fit into one request, and into one entry of the log."""
 MAX_KNOWN_PARTS: Final = 2_000
 SUITE_LEASE_SECONDS: Final = 15.0
 """An attended suite run starts no task this long after its last renewal. It outlasts an election on a busy cluster."""
 SUITE_RENEWAL_SECONDS: Final = SUITE_LEASE_SECONDS / 5
 """The interval at which a client should renew that lease."""
 
-ServiceName = Annotated[str, Meta(max_length=MAX_CELL_TEXT_LENGTH)]
 
 
 class SystemPart(ApiObject, frozen=True):
@@ -39,14 +39,27 @@ class ResolvedSuite(Record, frozen=True, omit_defaults=True):
     """A complete, self-contained suite that is ready to be run."""
 
     name: BoundedName
-    experiments: Annotated[tuple[ResolvedOrchestration, ...], Meta(min_length=1, max_length=MAX_SUITE_EXPERIMENTS)]
-    """The experiments in the order of their files. Their names are unique."""
+    experiments: Annotated[tuple[ResolvedOrchestration, ...], Meta(max_length=MAX_SUITE_EXPERIMENTS)]
+    """The handwritten experiments in the order of their files. Their names are unique."""
     description: str = ""
     known: Annotated[tuple[SystemPart, ...], Meta(max_length=MAX_KNOWN_PARTS)] | None = None
-    """What `init --all` has decided on, or None if the suite is not meant to cover the whole system."""
+    """What needs no experiment, if a suite without planned cells is meant to cover the whole system."""
     window_seconds: Annotated[float, Meta(gt=0, le=limits.MAX_DEADLINE)] | None = None
     may_restart_services: bool = False
     """Whether the suite has the consent `restartService`."""
+    plan: SuitePlan = SuitePlan()
+    impersonation: Impersonation | None = None
+    """The Kubernetes user on whose behalf the planned cells run. Each handwritten experiment has its own."""
+
+    @property
+    def covers_system(self) -> bool:
+        """Whether the suite is meant to cover the whole system, so that anything untested is a gap."""
+        return self.known is not None or self.plan.services is not None
+
+    @property
+    def has_impersonation(self) -> bool:
+        """Whether the suite runs on behalf of a Kubernetes user."""
+        return any(each.impersonation is not None for each in (self, *self.experiments))
 
     @property
     def secret_values(self) -> list[str]:
@@ -63,12 +76,18 @@ class ResolvedSuite(Record, frozen=True, omit_defaults=True):
         return replace(self, experiments=tuple(map(without_secrets, self.experiments)))
 
     def may_restart_after(self, experiment: str) -> bool:
-        """Return whether the suite or an experiment opts in to a restart of the service that it has left broken."""
-        return self.may_restart_services or Consent.RESTART_SERVICE in self.experiment(experiment).consents
+        """Return whether there is a consent to restart a service that an experiment has left broken.
 
-    def experiment(self, name: str) -> ResolvedOrchestration:
-        """Return the experiment with a name that the suite is known to have."""
-        return next(experiment for experiment in self.experiments if experiment.name == name)
+        Only the planner knows the service of a planned cell, so for one of those, the consent of any service counts.
+        """
+        if (handwritten := self.experiment(experiment)) is not None:
+            return self.may_restart_services or Consent.RESTART_SERVICE in handwritten.consents
+        services = self.plan.services or ()
+        return self.may_restart_services or any(Consent.RESTART_SERVICE in service.allow for service in services)
+
+    def experiment(self, name: str) -> ResolvedOrchestration | None:
+        """Return the handwritten experiment of a name, if there is one."""
+        return next((experiment for experiment in self.experiments if experiment.name == name), None)
 
 
 class SavedSuite(Record, frozen=True):
@@ -116,6 +135,8 @@ class StopReason(StrEnum):
     """The token of the run's owner was revoked or has expired."""
     RESTORED = "restored"
     """The cluster was restored from a backup in which the run was unfinished."""
+    STATE_FULL = "stateFull"
+    """The replicated state has no space for a further result."""
 
 
 def counts_in_trend(stop_reason: StopReason | None) -> bool:
@@ -124,7 +145,7 @@ def counts_in_trend(stop_reason: StopReason | None) -> bool:
 
 
 class SuiteCounts(ApiObject, frozen=True, kw_only=True):
-    """The cells of a suite run by their result. The first seven fields add up to the number of cells."""
+    """The cells of a suite by their standing result. `outdated` and the first seven fields add up to all cells."""
 
     passed: Count = 0
     failed: Count = 0
@@ -140,21 +161,27 @@ class SuiteCounts(ApiObject, frozen=True, kw_only=True):
     """Those of `passed` that had failed before."""
     untested: Count = 0
     """The services and links that run, but that the suite does not know."""
+    outdated: Count = 0
+    """The cells whose result is no failure, and too old to count."""
+    weaker: Count = 0
+    """The cells whose figures have become worse in this run, which a repetition has confirmed."""
+    refreshed: Count | None = None
+    """The cells that this run has tested. It is null for a run before 0.6.0, whose counts have only its own results."""
 
     @property
     def applicable(self) -> int:
-        """The number of cells whose event can happen to a service that runs, whether or not they have a result."""
-        return self.passed + self.failed + self.accepted + self.could_not_tell + self.not_run
+        """The number of cells that have a current result, and whose event can happen to their service."""
+        return self.passed + self.failed + self.accepted + self.could_not_tell
 
     @property
     def tested(self) -> int:
-        """The number of applicable cells whose experiment has run."""
-        return self.applicable - self.not_run
+        """The number of cells that this run has tested."""
+        return self.applicable if self.refreshed is None else self.refreshed
 
     @property
     def passed_share(self) -> float | None:
-        """The share of the applicable cells that passed, or None if none of them was tested."""
-        return self.passed / self.applicable if self.tested else None
+        """The share of the applicable cells that passed, or None if there are none."""
+        return self.passed / self.applicable if self.applicable else None
 
 
 class SuiteOutcome(ApiObject, frozen=True):

@@ -15,6 +15,7 @@ from raftchaos.cluster.state.host_settings import HostSettings
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
 from raftchaos.cluster.state.open_warnings import OpenWarning
+from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.cluster.state.suite_runs import SuiteRun
 from raftchaos.common.records.record import Count, Record
 from raftchaos.experiments.schedules import Freeze, Schedule
@@ -76,6 +77,8 @@ class ClusterState(ExecutionState, frozen=True):
     """The unfinished suite runs by ID, in the order of their submission. Only the first may have begun."""
     finished_suite_runs: dict[str, SuiteRun] = field(default_factory=dict)
     """The latest finished suite runs by ID, oldest first."""
+    seen_services: dict[str, SeenService] = field(default_factory=dict)
+    """What discovery has seen, by the name of the service. Its size is limited."""
     host_settings: dict[str, HostSettings] = field(default_factory=dict)
     """The settings that outlast a node, by its name. Those of absent hosts are in the order of their removal."""
 

@@ -31,6 +31,7 @@ from raftchaos.cluster.state.objectives import ObjectiveAccess
 from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
 from raftchaos.cluster.state.redirects import SwitchOutcome
 from raftchaos.cluster.state.runs import Survival
+from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.cluster.state.suite_runs import (
     Attempt,
     Comparison,
@@ -477,6 +478,12 @@ class SaveSuite(Command, frozen=True):
     """Add a suite, or replace the one with the same name and keep its history."""
 
     saved: SavedSuite
+
+
+class RecordSeenServices(Command, frozen=True):
+    """Store what discovery knows of some services after a further watch."""
+
+    services: tuple[SeenService, ...]
 
 
 class SuspendSuite(Command, frozen=True):

@@ -24,6 +24,7 @@ from raftchaos.cluster.state.objectives import StoredObjective
 from raftchaos.cluster.state.open_warnings import OpenWarning
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.runs import Run, UnrevertedRun
+from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.cluster.state.suite_runs import SuiteRun
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.cluster.state_machine.invariants import check_integrity
@@ -130,6 +131,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     judged_cells: tuple[tuple[str, bytes], ...] = ()
     open_warnings: tuple[OpenWarning, ...] = ()
     host_settings: tuple[HostSettings, ...] = ()
+    seen_services: tuple[SeenService, ...] = ()
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -181,6 +183,7 @@ def pack(snapshot: Snapshot) -> bytes:
             suite_runs=tuple(state.suite_runs.values()),
             finished_suite_runs=tuple(state.finished_suite_runs.values()),
             judged_cells=tuple(state.judged_cells.items()),
+            seen_services=_values_sorted_by_key(state.seen_services),
             host_settings=tuple(state.host_settings.values()),
         )
     )
@@ -277,6 +280,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         suite_runs=_index_by("id", stored.suite_runs),
         finished_suite_runs=_index_by("id", stored.finished_suite_runs),
         judged_cells=dict(stored.judged_cells),
+        seen_services=_index_by("name", stored.seen_services),
         host_settings=_index_by("name", stored.host_settings),
     )
     requests = ResultCache(stored.older_results, stored.younger_results)

@@ -156,7 +156,7 @@ def _load_and_validate(
     resolve_documents(documents, problems)
     for document in documents:
         # The suite of a folder gets its experiments only when it is submitted.
-        if isinstance(document.model, ChaosSuite) and document.model.spec.experiments:
+        if isinstance(document.model, ChaosSuite) and (document.model.spec.experiments or document.model.spec.services):
             resolve_suite(document, problems)
     # Errors list the files in the order in which they were given, followed by the applications that they refer to.
     positions = {source: position for position, (source, _) in enumerate(files)}

@@ -8,13 +8,14 @@ from msgspec.structs import replace
 
 from raftchaos.common.concealment import Concealer
 from raftchaos.common.schema.errors import Problems, format_value
-from raftchaos.common.schema.violations import FieldConflict, InvalidValue, NotAChoice, SizeLimitExceeded
+from raftchaos.common.schema.violations import FieldConflict, InvalidValue, NotAChoice, SizeLimitExceeded, UnknownReference
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.schedules import SuiteSchedule
 from raftchaos.experiments.spec.documents import ChaosSuite
 from raftchaos.experiments.spec.suite import SuiteSpec
 from raftchaos.experiments.suites import MAX_SUITE_EXPERIMENTS, ResolvedSuite, SavedSuite, SystemPart
 from raftchaos.experiments.validation.document import Document, check_structure, resolve_documents
+from raftchaos.experiments.validation.suite_plan import resolve_plan
 
 _MEMBER_KINDS: Final = ("ChaosOrchestration", "ChaosScenario")
 _DIGEST_LENGTH: Final = 12
@@ -31,7 +32,8 @@ def resolve_suite(document: Document, problems: Problems) -> SavedSuite | None:
     secrets = [value for member in members for value in member.environment_values.values()]
     problems.recorded[:] = Concealer.masking(secrets).conceal(problems.recorded)
     if len(problems.recorded) == initial_problem_count:
-        _check_count(document, experiments, problems)
+        _check_count(document, spec, experiments, problems)
+        _check_dependency_names(document, spec, problems)
     if len(problems.recorded) > initial_problem_count:
         return None
     known = None if spec.known is None else tuple(SystemPart(part.service, part.dependency) for part in spec.known)
@@ -42,6 +44,7 @@ def resolve_suite(document: Document, problems: Problems) -> SavedSuite | None:
         known=known,
         window_seconds=spec.window_seconds,
         may_restart_services="restartService" in spec.allow,
+        plan=resolve_plan(spec, document.data.get("spec") or {}, document.model.metadata.namespace),
     )
     return SavedSuite(suite, _resolve_schedule(document.name, spec))
 
@@ -64,13 +67,30 @@ def _check_members(suite: Document, spec: SuiteSpec, problems: Problems) -> list
     return members
 
 
-def _check_count(suite: Document, experiments: Sequence[ResolvedOrchestration], problems: Problems) -> None:
+def _check_count(suite: Document, spec: SuiteSpec, experiments: Sequence[ResolvedOrchestration], problems: Problems) -> None:
     path = (*suite.prefix, "spec", "experiments")
-    if not experiments:
-        problems.add(suite.origin, path, "no experiment", InvalidValue("at least one ChaosOrchestration"))
-    elif len(experiments) > MAX_SUITE_EXPERIMENTS:
-        violation = SizeLimitExceeded(f"at most {MAX_SUITE_EXPERIMENTS}; divide the services among several suites")
-        problems.add(suite.origin, path, f"{len(experiments)} experiments", violation)
+    count = len(experiments) + len(spec.saved_experiments)
+    if not count and spec.services is None:
+        problems.add(suite.origin, path, "no experiment", InvalidValue("a ChaosOrchestration, or `services`"))
+    elif count > MAX_SUITE_EXPERIMENTS:
+        expected = f"at most {MAX_SUITE_EXPERIMENTS} handwritten ones; `raftchaos init --all` converts generated ones"
+        problems.add(suite.origin, path, f"{count} experiments", SizeLimitExceeded(expected))
+
+
+def _check_dependency_names(suite: Document, spec: SuiteSpec, problems: Problems) -> None:
+    """Check that the options of each service name its listed dependencies. A misspelled one would have no effect."""
+    for name, service in (spec.services or {}).items():
+        names_by_field = {
+            "optional": service.optional,
+            "http": service.http,
+            "dnsNames": list(service.dns_names),
+            "restartCommands": [other for other in service.restart_commands if other != name],
+        }
+        violation = UnknownReference(tuple(service.dependencies), f"one of the dependencies of {name}")
+        for field, names in names_by_field.items():
+            path = (*suite.prefix, "spec", "services", name, field)
+            for unknown in (other for other in names if other not in service.dependencies):
+                problems.add(suite.origin, path, format_value(unknown), violation, word=unknown)
 
 
 def _with_digest(experiment: ResolvedOrchestration) -> ResolvedOrchestration:

@@ -1,4 +1,4 @@
-"""The load with a write audit that `raftchaos init --service --audit` adds to each experiment.
+"""The load with a write audit that a service's `audit` adds to each of its experiments.
 
 Traffic shows that a worker has resumed, but not that it has lost no job. The audit queues numbered jobs, and looks for
 their results after the faults.
@@ -17,27 +17,20 @@ _REQUESTS_PER_SECOND: Final = 1
 """Each short outage meets about three jobs at this rate, and a run leaves only some hundred records behind."""
 
 
-def audit_load(write: HttpRequest, read_url: str, application_spec: Json | None) -> Json:
+def audit_load(audit: Json, application_spec: Json | None) -> Json:
     """Return an entry of an experiment's `load`.
 
     Args:
-        write: The request that queues a job.
-        read_url: The URL, or the path at the origin of `write`, that shows the results of finished jobs.
+        audit: The `audit` of a service in a ChaosSuite.
         application_spec: The application, if there is one. Requests to its address get its headers and its login.
 
     Raises:
-        UsageError: The write does not name its record, or `read_url` is no URL.
+        UsageError: Its `read` is neither a URL nor a path.
     """
-    if RECORD_PLACEHOLDER not in write.url + (write.body or ""):
-        raise UsageError(
-            f"the first request of --audit has no {RECORD_PLACEHOLDER}, which stands for the name of the job",
-            hint=f"for example: {AUDIT_EXAMPLE}",
-        )
-    read = resolve_link(write.origin, read_url)
+    write = HttpRequest(audit["url"], audit.get("method") or "GET", audit.get("headers") or {}, audit.get("body"))
+    read = resolve_link(write.origin, audit["read"])
     if read is None or not is_url(read) or " " in read:
-        raise UsageError(
-            "the second value of --audit is neither a URL nor a path", hint=f"for example: {AUDIT_EXAMPLE}"
-        )
+        raise UsageError("the address at which the audit reads must be a URL or a path")
     shared: Json = {}
     if application_spec is not None and origin_of(application_spec["baseUrl"]) == write.origin:
         shared = application_spec

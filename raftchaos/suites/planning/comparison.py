@@ -1,54 +1,130 @@
-"""Compares a suite with the running system. It does no I/O.
+"""Compares a suite with the system. What is untested is what `raftchaos init --all` adds. It does no I/O."""
 
-What is untested is what `raftchaos init --all` would add now: both ask `find_omission` and `find_dependencies`.
-"""
+from collections import defaultdict
+from collections.abc import Iterable
+from enum import StrEnum
+from typing import Final
 
-from collections.abc import Collection, Iterable
-from typing import NamedTuple
-
+from raftchaos.cluster.state.seen_services import SeenLink, SeenService
+from raftchaos.common.schema.names import sanitize_name
 from raftchaos.experiments.cell_definition import CellDefinition
-from raftchaos.experiments.cells import CellPosition
-from raftchaos.experiments.suites import SystemPart
+from raftchaos.experiments.suites import ResolvedSuite, SystemPart
 from raftchaos.faults.parameters.common_parameters import is_address
 from raftchaos.faults.results.service_map import ServiceMap
-from raftchaos.suites.planning.all_services import find_omission
-from raftchaos.suites.planning.known_parts import canonical
-from raftchaos.suites.planning.service_experiments import find_dependencies
+from raftchaos.suites.planning.discovery_memory import DAY_MS, SeenSystem
+from raftchaos.suites.planning.selection import Exclusions
+from raftchaos.suites.planning.service_experiments import can_cut_off_instance
+from raftchaos.suites.planning.system_programs import is_raftchaos, is_system_program
+
+_RECENT_DAYS: Final = 35
+"""A service or a link that no watch has seen for this long is not missed if a suite lacks it."""
 
 
-class SuiteComparison(NamedTuple):
-    """The differences between a suite and the running system."""
+class Omission(StrEnum):
+    """The reason why a suite is not expected to test a service."""
 
-    untested: tuple[SystemPart, ...]
-    """The new services, and the new links of the services that have cells."""
-    gone: tuple[SystemPart, ...]
-    """The services with cells that run nowhere, and the links of the others whose dependency runs nowhere."""
+    OWN = "raftchaos"
+    SYSTEM_PROGRAM = "systemProgram"
+    NOTHING_TO_TEST = "nothingToTest"
 
 
-def compare_suite(
-    service_map: ServiceMap, known: Collection[SystemPart] | None, cells: Iterable[CellDefinition | CellPosition]
-) -> SuiteComparison:
-    """Return what runs but is unknown to a suite, and what the suite tests but no longer runs.
+def find_omission(service: SeenService, system: SeenSystem, now_ms: int) -> Omission | None:
+    """Return why a suite is not expected to test a service, or None if it is."""
+    if is_raftchaos(service):
+        return Omission.OWN
+    if is_system_program(service):
+        return Omission.SYSTEM_PROGRAM
+    if not current_links(service, system, now_ms) and not can_cut_off_instance(service):
+        return Omission.NOTHING_TO_TEST
+    return None
 
-    Args:
-        known: The parts on which `init --all` has decided. Without them, only the services of `cells` are compared.
+
+def current_services(system: SeenSystem, now_ms: int) -> list[SeenService]:
+    """Return the services that were seen recently and are not known to be gone, sorted by name."""
+    services = (system.services[name] for name in sorted(system.services))
+    return [service for service in services if not service.is_gone and _is_recent(service.seen_day, now_ms)]
+
+
+def current_links(service: SeenService, system: SeenSystem, now_ms: int) -> list[SeenLink]:
+    """Return the links of a service that were seen recently, and whose dependency is not known to be gone."""
+
+    def is_gone(name: str) -> bool:
+        return name in system.services and system.services[name].is_gone
+
+    return [link for link in service.links if _is_recent(link.seen_day, now_ms) and not is_gone(link.dependency)]
+
+
+def _is_recent(day: int, now_ms: int) -> bool:
+    return now_ms // DAY_MS - day <= _RECENT_DAYS
+
+
+def find_untested(suite: ResolvedSuite, system: SeenSystem, now_ms: int) -> list[SystemPart]:
+    """Return the services that a suite neither tests nor excludes, and such links of the services that it tests.
+
+    A suite that is not meant to cover the system is compared only with the services that it has cells for.
     """
-    tested = dict.fromkeys(SystemPart(cell.service, cell.dependency) for cell in cells)
-    tested_services = {part.service for part in tested}
-    decided = set(map(canonical, (*tested, *(known or ()))))
+    exclusions = Exclusions(suite.plan, system)
+    tested = _listed_dependencies(suite, system)
+    known = {(sanitize_name(part.service), part.dependency) for part in suite.known or ()}
     untested = []
-    for service in service_map.services:
-        if service.name in tested_services:
-            links = (SystemPart(service.name, other.name) for other in find_dependencies(service_map, service))
-            untested += [link for link in links if canonical(link) not in decided]
-            continue
-        is_new = known is not None and canonical(SystemPart(service.name)) not in decided
-        if is_new and find_omission(service, service_map, earlier_choice=None) is None:
-            untested.append(SystemPart(service.name))
+    for service in current_services(system, now_ms):
+        name = service.name
+        missing = [
+            SystemPart(name, link.dependency)
+            for link in current_links(service, system, now_ms)
+            if link.dependency not in tested.get(name, ())
+            and not exclusions.excludes_link(name, link.dependency)
+            and known.isdisjoint((sanitize_name(name), each) for each in (link.dependency, *link.addresses))
+        ]
+        if name in tested:
+            untested += missing
+        elif suite.covers_system and (sanitize_name(name), None) not in known and not exclusions.excludes_service(name):
+            has_cells = bool(missing) or can_cut_off_instance(service)
+            if has_cells and find_omission(service, system, now_ms) is None:
+                untested.append(SystemPart(name))
+    if suite.has_impersonation:
+        # Whoever can read the result of a Kubernetes resource may have no access to other namespaces.
+        namespaces = {suite.plan.namespace, *map(_namespace_of, tested)}
+        untested = [part for part in untested if "/" in part.service and _namespace_of(part.service) in namespaces]
+    return untested
+
+
+def find_additions(suite: ResolvedSuite, system: SeenSystem, now_ms: int) -> dict[str, list[str]]:
+    """Return the dependencies to add to each of a suite's `services`, so that nothing is untested.
+
+    A service that the suite lists already has the name that it has there.
+    """
+    exclusions = Exclusions(suite.plan, system)
+    listed_names = {system.full_name(settings.name): settings.name for settings in suite.plan.services or ()}
+    additions: dict[str, list[str]] = {}
+    for part in find_untested(suite, system, now_ms):
+        links = current_links(system.services[part.service], system, now_ms)
+        dependencies = [link.dependency for link in links if part.dependency in (None, link.dependency)]
+        added = additions.setdefault(listed_names.get(part.service, part.service), [])
+        added += [name for name in dependencies if not exclusions.excludes_link(part.service, name)]
+    return additions
+
+
+def _listed_dependencies(suite: ResolvedSuite, system: SeenSystem) -> dict[str, set[str]]:
+    """Return the dependencies that a suite lists or has a handwritten cell for, by the full name of their service."""
+    listed: dict[str, set[str]] = defaultdict(set)
+    for settings in suite.plan.services or ():
+        listed[system.full_name(settings.name)].update(map(system.full_name, settings.dependencies))
+    for cell in (experiment.cell for experiment in suite.experiments if experiment.cell is not None):
+        listed[system.full_name(cell.service)].update([system.full_name(cell.dependency)] if cell.dependency else [])
+    return dict(listed)
+
+
+def _namespace_of(service: str) -> str:
+    return service.partition("/")[0]
+
+
+def find_gone(service_map: ServiceMap, cells: Iterable[CellDefinition]) -> list[SystemPart]:
+    """Return the services with cells that run nowhere, and the links of the others whose dependency runs nowhere."""
     gone = []
-    for part in tested:
+    for part in dict.fromkeys(SystemPart(cell.service, cell.dependency) for cell in cells):
         if service_map.lacks(part.service):
             gone.append(SystemPart(part.service))
         elif part.dependency is not None and not is_address(part.dependency) and service_map.lacks(part.dependency):
             gone.append(part)
-    return SuiteComparison(tuple(untested), tuple(dict.fromkeys(gone)))
+    return list(dict.fromkeys(gone))

@@ -147,7 +147,7 @@ def _dns_failure(plan: ServicePlan, dependency: Dependency) -> Event | None:
     server would only test the timeouts of the system's resolver.
 
     The fault reaches every dependency, so a plan that covers only some gets none: the user has excluded the others, or
-    has had this event with them.
+    has yet to list them.
     """
     if not plan.covers_all_links or dependency != plan.first_looked_up:
         return None

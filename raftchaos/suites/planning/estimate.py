@@ -1,9 +1,11 @@
 """Estimates the time of an experiment from its steps, for a service that recovers without delay."""
 
+from collections.abc import Iterable
 from typing import Final
 
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.spec.resolved import ResolvedStep
+from raftchaos.onboarding.http_request import Json
 
 _BASELINE_SECONDS: Final = 12
 """The usual time before the first fault, in which the probes learn what is normal."""
@@ -18,6 +20,16 @@ def estimate_seconds(experiment: ResolvedOrchestration) -> float:
     step_seconds = [_fault_seconds(step) + _RECOVERY_SECONDS for step in experiment.steps]
     iteration_seconds = max(step_seconds) if experiment.steps_in_parallel else sum(step_seconds)
     return _BASELINE_SECONDS + experiment.iterations * iteration_seconds
+
+
+def estimate_planned_seconds(steps: Iterable[Json]) -> float:
+    """Return the same estimate for the steps of a planned document, which need not be resolved for that."""
+    seconds: float = _BASELINE_SECONDS
+    for step in steps:
+        is_open_ended = "until" in step or step.get("scenario") in ("process_restart", "pod_kill")
+        duration = step["durationSeconds"]
+        seconds += (min(duration, _OPEN_ENDED_STEP_SECONDS) if is_open_ended else duration) + _RECOVERY_SECONDS
+    return seconds
 
 
 def _fault_seconds(step: ResolvedStep) -> float:

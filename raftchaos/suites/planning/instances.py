@@ -11,23 +11,21 @@ from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import MappedService, ServiceInstance
 from raftchaos.onboarding.application import ApplicationDraft
 from raftchaos.onboarding.browser import Browser
-from raftchaos.onboarding.http_request import HttpRequest
-from raftchaos.suites.planning.service_plan import ServicePlan
+from raftchaos.onboarding.http_request import HttpRequest, Json
 
 _TIMEOUT_SECONDS: Final = 5.0
 _MAX_TRIED_ADDRESSES: Final = 8
 _KINDS_ON_THE_HOST: Final = (ServiceKind.UNIT, ServiceKind.PROGRAM)
 
 
-async def with_instance_parameters(plan: ServicePlan, draft: ApplicationDraft) -> ServicePlan:
-    """Return a plan that knows how a probe reaches the instance on its own node, if the service has several.
+async def find_instance_parameters(service: MappedService, draft: ApplicationDraft) -> Json | None:
+    """Return how a probe reaches the instance on its own node, if the service has several and that is possible.
 
     The application's reads must get the same status and media type from an instance as at its usual address.
     Credentials are never sent to another address, and a container has a loopback of its own.
     """
-    service = plan.service
     if len(service.instances) <= 1 or draft.secrets or service.kind not in _KINDS_ON_THE_HOST:
-        return plan
+        return None
     base_url = urlsplit(draft.document["spec"]["baseUrl"])
     headers = {"Host": base_url.netloc}
     if base_url.scheme == "https":
@@ -35,9 +33,9 @@ async def with_instance_parameters(plan: ServicePlan, draft: ApplicationDraft) -
     candidates = _candidate_addresses(service)
     matches = await asyncio.gather(*(_answers_alike(f"http://{tried}", headers, draft) for tried, _ in candidates))
     if not any(matches):
-        return plan
+        return None
     _, loopback = candidates[matches.index(True)]
-    return plan._replace(instance_parameters={"url": f"http://{loopback}", "headers": headers})
+    return {"url": f"http://{loopback}", "headers": headers}
 
 
 def _candidate_addresses(service: MappedService) -> list[tuple[TcpAddress, TcpAddress]]:

@@ -1,116 +1,110 @@
-"""Makes the plan for one running service from a service map and the user's options. It does no I/O."""
+"""Makes the plan for one service from the user's settings and from what discovery has seen. It does no I/O."""
 
-import shlex
-from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple
+import json
+from collections.abc import Iterable, Mapping
 
-from raftchaos.common.errors import NotFound, UsageError
-from raftchaos.common.schema.errors import spelling_hint
-from raftchaos.common.schema.names import COMMAND_RULE, is_command
-from raftchaos.faults.parameters.network_parameters import is_dns_name
-from raftchaos.faults.results.service_map import MappedService, ServiceMap
-from raftchaos.faults.spec.traffic_access import Consent
-from raftchaos.suites.planning.service_experiments import can_cut_off_instance, find_dependencies
-from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
+from raftchaos.cluster.state.registry import Node
+from raftchaos.cluster.state.seen_services import SeenLink, SeenService
+from raftchaos.experiments.spec.suite import split_command
+from raftchaos.experiments.suite_plan import ServiceSettings, SuitePlan
+from raftchaos.faults.results.inventory import ServiceKind
+from raftchaos.suites.planning.audit_load import audit_load
+from raftchaos.suites.planning.discovery_memory import SeenSystem
+from raftchaos.suites.planning.selection import Exclusions
+from raftchaos.suites.planning.service_plan import STEP_SECONDS, Dependency, ServicePlan
+from raftchaos.suites.planning.system_programs import is_system_program
 
-WATCH_HINT: Final = "send the service some requests meanwhile, or watch for longer with --seconds"
 
-
-class ServiceOptions(NamedTuple):
-    """The user's choices for the experiments of a running service."""
-
-    objectives: Sequence[str] = ()
-    optional: Sequence[str] = ()
-    """The dependencies without which the service must keep working."""
-    http: Sequence[str] = ()
-    """The dependencies that speak plain HTTP, whatever discovery has found."""
-    consents: frozenset[Consent] = frozenset()
-    outage_seconds: int | None = None
-    restart_commands: Sequence[tuple[str, str]] = ()
-    """The service or the dependencies for which the user has given a restart command, each with that command."""
-    host_names: Sequence[tuple[str, str]] = ()
-    """The dependencies for which the user has given the name that the service looks up, each with that name."""
+def environments_of(nodes: Iterable[Node]) -> dict[str, str]:
+    """Return the environment of each node that is restricted to one."""
+    return {node.name: node.environment for node in nodes if node.environment}
 
 
 def plan_service(
-    service_map: ServiceMap, name: str, options: ServiceOptions, environments: Mapping[str, str]
+    settings: ServiceSettings,
+    suite: SuitePlan,
+    system: SeenSystem,
+    environments: Mapping[str, str],
+    exclusions: Exclusions,
 ) -> ServicePlan:
-    """Return the plan for one service of a map, without an application. `plan_experiments` makes its documents.
+    """Return the plan for the links of a service that its settings list. `plan_experiments` makes its documents.
 
-    Args:
-        name: The service's name, or an alias.
-        environments: The environment of each node that is restricted to one.
+    A service or a link that was never seen gets the events that need no knowledge of it.
 
     Raises:
-        NotFound: The service is missing, or has nothing to test.
-        UsageError: The name is ambiguous, or an option is invalid or names an unknown dependency.
+        UsageError: The audit is invalid.
     """
-    service = find_service(service_map, name)
-    own_commands = [pair for pair in options.restart_commands if service_map.services_named(pair[0]) == [service]]
-    options = options._replace(restart_commands=[pair for pair in options.restart_commands if pair not in own_commands])
-    dependencies = _declare(name, find_dependencies(service_map, service), service_map, options)
-    if not dependencies and not can_cut_off_instance(service):
-        raise NotFound(f"{service.name} called no other server over TCP, so there is nothing to test", hint=WATCH_HINT)
+    name = system.full_name(settings.name)
+    service = system.services.get(name) or _unseen_service(name)
+    links = {link.dependency: link for link in service.links}
+    listed = sorted(set(map(system.full_name, settings.dependencies)) - {name})
+    tested = [dependency for dependency in listed if not exclusions.excludes_link(name, dependency)]
+    application = _decode(settings.application)
+    audit = _decode(settings.audit)
     return ServicePlan(
         service=service,
-        dependencies=dependencies,
-        has_application=False,
-        objectives=list(dict.fromkeys(options.objectives)),
-        consents=options.consents,
-        outage_seconds=options.outage_seconds,
+        dependencies=[
+            _dependency(links.get(each) or _unseen_link(service, each, system), settings, system) for each in tested
+        ],
+        application=application,
+        objectives=settings.objectives,
+        checks=suite.checks,
+        consents=frozenset((*suite.allow, *settings.allow)),
+        instance_parameters=_decode(settings.instance),
         environments=environments,
-        restart_command=next((_parse_restart_command(text) for _, text in reversed(own_commands)), ()),
+        step_seconds=max(settings.fault_seconds or 0, STEP_SECONDS),
+        audit_load=None if audit is None else audit_load(audit, application),
+        outage_seconds=settings.outage_seconds or suite.outage_seconds,
+        other_dependencies=frozenset({*links, *listed}.difference(tested)),
+        restart_command=_restart_command(settings, name, system),
+        namespace=suite.namespace,
     )
 
 
-def find_service(service_map: ServiceMap, name: str) -> MappedService:
-    """Return the service with a name or an alias. Raises `NotFound`, or `UsageError` if there are several."""
-    matches = service_map.services_named(name)
-    if not matches:
-        names = [service.name for service in service_map.services]
-        raise NotFound(f"no node has a service named {name!r}", hint=spelling_hint(name, names))
-    if len(matches) > 1:
-        raise UsageError(
-            f"{name!r} stands for several services: {', '.join(service.name for service in matches)}",
-            hint="give one of these names",
-        )
-    return matches[0]
+def _decode(text: str | None) -> dict[str, object] | None:
+    return None if text is None else dict(json.loads(text))
 
 
-def _declare(
-    service_name: str, dependencies: Sequence[Dependency], service_map: ServiceMap, options: ServiceOptions
-) -> list[Dependency]:
-    """Return the dependencies with what the user has declared about them."""
-    by_name = {dependency.name: dependency for dependency in dependencies}
-
-    def find(name: str) -> Dependency:
-        full_names = {name, *(service.name for service in service_map.services_named(name))} & by_name.keys()
-        if len(full_names) != 1:
-            raise UsageError(
-                f"found {name!r}, expected one dependency of {service_name}", hint=spelling_hint(name, by_name)
-            )
-        return by_name[full_names.pop()]
-
-    for dependency in map(find, options.optional):
-        by_name[dependency.name] = dependency._replace(is_optional=True)
-    for dependency in map(find, options.http):
-        by_name[dependency.name] = dependency._replace(protocol="http", speaks_http=True)
-    for name, command in options.restart_commands:
-        dependency = find(name)
-        by_name[dependency.name] = dependency._replace(restart_command=_parse_restart_command(command))
-    for name, host_name in options.host_names:
-        if not is_dns_name(host_name):
-            raise UsageError(f"found {host_name!r} in --dns-name, expected a host name such as db.example.com")
-        dependency = find(name)
-        by_name[dependency.name] = dependency._replace(host_name=host_name)
-    return list(by_name.values())
+def _unseen_service(name: str) -> SeenService:
+    return SeenService(name=name, kind=ServiceKind.PROGRAM, nodes=(), seen_day=0)
 
 
-def _parse_restart_command(text: str) -> tuple[str, ...]:
-    try:
-        words = shlex.split(text)
-    except ValueError:
-        words = []
-    if not words or not is_command(words):
-        raise UsageError(f"found {text!r} in --restart-command, expected {COMMAND_RULE}")
-    return tuple(words)
+def _unseen_link(service: SeenService, dependency: str, system: SeenSystem) -> SeenLink:
+    """Return a link whose calls no watch has met, with what other callers have shown of its dependency."""
+    server = system.services.get(dependency)
+    links = (link for caller in sorted(system.callers_of(dependency)) for link in system.links_of(caller))
+    other = next((link for link in links if link.dependency == dependency), None)
+    return SeenLink(
+        dependency=dependency,
+        node=min(service.nodes, default=""),
+        seen_day=0,
+        protocol=None if other is None else other.protocol,
+        server_nodes=() if server is None else server.nodes,
+    )
+
+
+def _dependency(link: SeenLink, settings: ServiceSettings, system: SeenSystem) -> Dependency:
+    name = link.dependency
+    server = system.services.get(name)
+    is_declared_http = name in map(system.full_name, settings.http)
+    host_names = {system.full_name(key): host_name for key, host_name in settings.dns_names.items()}
+    return Dependency(
+        name=name,
+        protocol="http" if is_declared_http else link.protocol,
+        node=link.node,
+        is_optional=name in map(system.full_name, settings.optional),
+        speaks_http=is_declared_http or link.speaks_http,
+        server_nodes=link.server_nodes,
+        has_lasting_connections=link.has_lasting_connections,
+        is_idle=link.is_idle,
+        kind=None if server is None else server.kind,
+        restart_command=_restart_command(settings, name, system),
+        host_name=host_names.get(name, link.host_name),
+        is_looked_up=link.host_name is not None,
+        is_system_program=server is not None and is_system_program(server),
+    )
+
+
+def _restart_command(settings: ServiceSettings, name: str, system: SeenSystem) -> tuple[str, ...]:
+    commands = {system.full_name(key): command for key, command in settings.restart_commands.items()}
+    return split_command(commands.get(name, "")) or ()

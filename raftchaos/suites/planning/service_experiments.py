@@ -11,6 +11,8 @@ requested from the instance itself if it answers on loopback.
 """
 
 import hashlib
+from collections import Counter
+from functools import lru_cache
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
@@ -22,11 +24,11 @@ from raftchaos.experiments.cells import CellPosition, FaultKind
 from raftchaos.experiments.resolved import SERVICE_RECOVERY_TIMEOUT_SECONDS, seed_of_name
 from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
-from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceLink, ServiceMap
+from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.onboarding.http_request import Json
-from raftchaos.probes.catalog import service
+from raftchaos.probes.catalog import http, service
 from raftchaos.probes.spec.application import EVERY_REQUEST
 from raftchaos.suites.planning.dependency_events import EVENT_BUILDERS, IDLE_LINK_EVENTS, Event, fault_step
 from raftchaos.suites.planning.service_plan import ERROR_FAULTS, Dependency, ServicePlan
@@ -70,40 +72,6 @@ class PlannedExperiment(NamedTuple):
         return f"{number}-{self.name}.yaml"
 
 
-def find_dependencies(service_map: ServiceMap, service: MappedService) -> list[Dependency]:
-    """Return the servers that a service calls, sorted by name, without itself and those that are down already.
-
-    A server behind a proxy of raftchaos is left out too, because the service's packets go to the proxy.
-    """
-    links_by_name: dict[str, list[ServiceLink]] = {}
-    for link in service_map.links_from(service.name):
-        is_other_server = link.dependency not in (service.name, OWN_SERVICE) and link.proxy is None
-        if is_other_server and link.dependency_kind is not DependencyKind.NOT_LISTENING:
-            links_by_name.setdefault(link.dependency, []).append(link)
-    dependencies = []
-    for name, links in sorted(links_by_name.items()):
-        main_link = max(links, key=lambda link: (link.protocol in ERROR_FAULTS, link.open_connections))
-        # A redirect covers all ports of a dependency.
-        speaks_http = all(link.protocol == "http" for link in links)
-        servers = [server for server in service_map.services if server.name == name]
-        dependencies.append(
-            Dependency(
-                name=name,
-                protocol=main_link.protocol,
-                node=min(main_link.nodes),
-                speaks_http=speaks_http,
-                server_nodes=main_link.dependency_nodes,
-                has_lasting_connections=any(link.has_lasting_connections for link in links),
-                is_idle=all(link.is_idle for link in links),
-                kind=servers[0].kind if servers else None,
-                is_system_program=any(map(is_system_program, servers)),
-                host_name=min((host_name for link in links for host_name in link.host_names), default=None),
-                is_looked_up=any(link.host_names for link in links),
-            )
-        )
-    return dependencies
-
-
 def plan_experiments(plan: ServicePlan) -> Iterator[PlannedExperiment]:
     """Yield an experiment for each event that applies to a dependency, and one that cuts off an instance."""
     for dependency in plan.dependencies:
@@ -112,7 +80,7 @@ def plan_experiments(plan: ServicePlan) -> Iterator[PlannedExperiment]:
                 continue
             if event := build_event(plan, dependency):
                 yield _dependency_experiment(plan, dependency, fault, event)
-    if can_cut_off_instance(plan.service) and not plan.is_addition:
+    if can_cut_off_instance(plan.service):
         yield _instance_experiment(plan)
 
 
@@ -130,10 +98,10 @@ def with_restart_opt_in(plan: ServicePlan, experiment: PlannedExperiment) -> Pla
     return experiment._replace(document=document)
 
 
-def can_cut_off_instance(service: MappedService) -> bool:
+def can_cut_off_instance(service: SeenService) -> bool:
     """Return whether one instance can be cut off while another keeps running."""
     has_selectable_instances = service.kind in (ServiceKind.WORKLOAD, ServiceKind.COMPOSE)
-    return len(service.instances if has_selectable_instances else service.nodes) > 1
+    return (service.instance_count if has_selectable_instances else len(service.nodes)) > 1
 
 
 def _dependency_experiment(
@@ -185,9 +153,7 @@ def _without(fields: Json, *keys: str) -> Json:
 
 def _instance_experiment(plan: ServicePlan) -> PlannedExperiment:
     node = plan.service.nodes[0]
-    instance = next(instance for instance in plan.service.instances if instance.node == node)
-    container = instance.container if plan.service.kind is ServiceKind.COMPOSE else None
-    selection = {"service": container or plan.service.name}
+    selection = {"service": plan.service.container or plan.service.name}
     spec = {
         "description": f"Does {plan.service.name} recover after one of its instances is cut off?",
         **_common_fields(plan, node),
@@ -222,6 +188,8 @@ def _probes(plan: ServicePlan, observed: Json, *, must_keep_working: bool) -> li
     name = f"service {sanitize_name(plan.service.name)}"[: limits.MAX_NAME_LENGTH].strip()
     probes: list[Json] = [{"name": name, "type": service.PROBE.type, "parameters": observed}]
     probes += [{"objective": objective} for objective in plan.objectives]
+    for number, url in enumerate(plan.checks, 1):
+        probes.append({"name": f"suite check {number}", "type": http.PROBE.type, "parameters": {"url": url}})
     if plan.has_application:
         probes.append({"request": EVERY_REQUEST})
     if plan.instance_parameters is not None:
@@ -248,7 +216,8 @@ def _hang_probe(plan: ServicePlan) -> Json:
 
 
 def _experiment(plan: ServicePlan, position: CellPosition, spec: Json) -> PlannedExperiment:
-    metadata = {"name": _experiment_name(plan, position), "annotations": position.to_annotations()}
+    namespace = {"namespace": plan.namespace} if plan.namespace else {}
+    metadata = {"name": _experiment_name(plan, position), **namespace, "annotations": position.to_annotations()}
     document = {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", "metadata": metadata, "spec": spec}
     return PlannedExperiment(position, document)
 
@@ -258,8 +227,12 @@ def _experiment_name(plan: ServicePlan, position: CellPosition) -> str:
     subject = f"{position.service} {position.dependency or 'instance'}"
     stem = sanitize_name(subject)
     suffix = "-cut-off" if position.dependency is None else f"-{position.fault}"
-    dependencies = {*plan.other_dependencies, *(dependency.name for dependency in plan.dependencies)}
-    stems = [sanitize_name(f"{position.service} {dependency}") for dependency in dependencies]
-    if stems.count(stem) > 1 or len(stem + suffix) > limits.MAX_NAME_LENGTH:
+    dependencies = plan.other_dependencies.union(dependency.name for dependency in plan.dependencies)
+    if _stem_counts(position.service, dependencies)[stem] > 1 or len(stem + suffix) > limits.MAX_NAME_LENGTH:
         suffix = f"-{hashlib.sha256(subject.encode()).hexdigest()[:_DIGEST_LENGTH]}{suffix}"
     return sanitize_name(stem[: limits.MAX_NAME_LENGTH - len(suffix)] + suffix)
+
+
+@lru_cache(maxsize=1)
+def _stem_counts(service: str, dependencies: frozenset[str]) -> Counter[str]:
+    return Counter(sanitize_name(f"{service} {dependency}") for dependency in dependencies)

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.faults.results.inventory import ServiceKind
-from raftchaos.faults.results.service_map import MappedService
+from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.http_request import Json
 
@@ -84,11 +84,13 @@ class Dependency(NamedTuple):
 class ServicePlan(NamedTuple):
     """Everything that determines the experiments of a service."""
 
-    service: MappedService
+    service: SeenService
     dependencies: Sequence[Dependency]
-    has_application: bool
-    """Whether there is an Application document with requests to probe."""
+    application: Json | None = None
+    """The spec of the Application whose requests are probed."""
     objectives: Sequence[str] = ()
+    checks: Sequence[str] = ()
+    """The URLs that the users of the whole system need."""
     consents: frozenset[Consent] = frozenset()
     instance_parameters: Json | None = None
     """The parameters with which an `http` probe reaches the instance on its own node, whichever that is."""
@@ -100,11 +102,16 @@ class ServicePlan(NamedTuple):
     outage_seconds: int | None = None
     """The length of the long outage, if the user has chosen one."""
     other_dependencies: frozenset[str] = frozenset()
-    """The service's further dependencies, which have experiments already or are excluded."""
-    is_addition: bool = False
-    """Whether the service keeps its earlier experiments, and gets only those of `dependencies`."""
+    """The service's further dependencies, which are excluded or not listed."""
     restart_command: tuple[str, ...] = ()
     """The command from the peer's plug-in folder that restarts the service, if the user has given one."""
+    namespace: str = ""
+    """The `metadata.namespace` of the experiments, if they have one."""
+
+    @property
+    def has_application(self) -> bool:
+        """Whether there are requests to probe."""
+        return self.application is not None
 
     @property
     def can_restart_service(self) -> bool:
@@ -119,7 +126,7 @@ class ServicePlan(NamedTuple):
     @property
     def covers_all_links(self) -> bool:
         """Whether the plan has all of the service's dependencies, so that a fault may reach any of them."""
-        return not (self.is_addition or self.other_dependencies)
+        return not self.other_dependencies
 
     @property
     def first_looked_up(self) -> Dependency | None:

@@ -29,6 +29,7 @@ def restart_experiment(
     nodes: Sequence[str] = (),
     pods: Sequence[str] = (),
     others: Iterable[ResolvedOrchestration] = (),
+    command: Sequence[str] = (),
 ) -> ResolvedOrchestration:
     """Return the experiment that restarts the service of a cell. Its exit code is 0 if the service is back.
 
@@ -39,6 +40,7 @@ def restart_experiment(
         nodes: The nodes on which it has observed the service. Without them, its own rule selects the nodes.
         pods: The names of the service's pods that it has targeted. Without them, one pod is chosen as it did.
         others: The other experiments of the suite. They may show that the service runs in pods, or name its command.
+        command: The command that restarts the service, if its settings have one.
     """
     assert broken.cell is not None
     service = broken.cell.service
@@ -51,7 +53,8 @@ def restart_experiment(
         pod_rules: tuple[PodRule, ...] = (PodRule(namespace, names=tuple(pods), count=None if pods else 1),)
         targets = TargetRule()
     else:
-        own_restart = ResolvedFault(process_restart.FAULT.type, {"service": service}, one_shot=True)
+        parameters = {"service": service, "command": list(command)} if command else {"service": service}
+        own_restart = ResolvedFault(process_restart.FAULT.type, parameters, one_shot=True)
         source, fault = _find_restart(related, service) or (broken, own_restart)
         pod_rules = ()
         targets = TargetRule(tuple(nodes)) if nodes else broken.targets

@@ -4,12 +4,13 @@ Their faults would test no user's code, and could cut off the people and tools t
 known only by their names, so `init` lists what it leaves out, and `init --service` accepts any of them.
 """
 
-from fnmatch import fnmatchcase
+import fnmatch
+import re
 from typing import Final
 
 from raftchaos.common.schema.names import SYSTEM_NAMESPACES
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
-from raftchaos.faults.results.service_map import MappedService
+from raftchaos.cluster.state.seen_services import SeenService
 
 _OPERATING_SYSTEM: Final = """
     systemd systemd-* init dbus dbus-* cron crond atd NetworkManager dhclient dhcpcd avahi-daemon cups cupsd
@@ -32,16 +33,17 @@ _INTERACTIVE_CLIENTS: Final = "bash sh curl wget nc socat git git-* kubectl psql
 _PATTERNS: Final = " ".join(
     (_OPERATING_SYSTEM, _REMOTE_ACCESS, _CONTAINER_PLATFORM, _HOST_AGENTS, _INTERACTIVE_CLIENTS)
 ).split()
+_SYSTEM_NAME: Final = re.compile("|".join(map(fnmatch.translate, _PATTERNS)))
 
 
-def is_system_program(service: MappedService) -> bool:
+def is_system_program(service: SeenService) -> bool:
     """Return whether a service is part of the operating system, of Kubernetes, or of their usual tools."""
     if service.kind is ServiceKind.WORKLOAD and service.name.partition("/")[0] in SYSTEM_NAMESPACES:
         return True
     name = service.name.rpartition("/")[2]
-    return any(fnmatchcase(name, pattern) for pattern in _PATTERNS)
+    return _SYSTEM_NAME.match(name) is not None
 
 
-def is_raftchaos(service: MappedService) -> bool:
+def is_raftchaos(service: SeenService) -> bool:
     """Return whether a service is raftchaos itself, or lies in its namespace or Compose project."""
     return OWN_SERVICE in service.name.split("/")

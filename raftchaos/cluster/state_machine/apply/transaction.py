@@ -20,6 +20,7 @@ from raftchaos.cluster.state.objectives import StoredObjective
 from raftchaos.cluster.state.open_warnings import OpenWarning
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.runs import Run, UnrevertedRun
+from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.cluster.state.suite_runs import SuiteRun
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.cluster.state_machine.apply import transitions
@@ -140,6 +141,7 @@ class Transaction:
     suites = _Table[str, SavedSuite]()
     suite_runs = _Table[str, SuiteRun]()
     finished_suite_runs = _Table[str, SuiteRun]()
+    seen_services = _Table[str, SeenService]()
     host_settings = _Table[str, HostSettings]()
 
     def __init__(self, base: ClusterState, context: EntryContext) -> None:

@@ -1,0 +1,191 @@
+"""Adds a watch of the running system to what earlier watches have seen, and resolves the names that users write.
+
+A watch is evidence only of what it has seen. So a link, its traffic, its lasting connections, its protocol and its
+host name all stay known when a later watch misses them.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.state.seen_services import SeenLink, SeenService, SeenServices
+from raftchaos.cluster.state_machine.commands import RecordSeenServices
+from raftchaos.common import limits
+from raftchaos.common.records.record import pack
+from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH
+from raftchaos.experiments.suite_plan import MAX_SERVICE_DEPENDENCIES
+from raftchaos.faults.parameters.common_parameters import is_address
+from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
+from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceLink, ServiceMap
+from raftchaos.suites.planning.service_plan import ERROR_FAULTS
+
+DAY_MS: Final = 86_400_000
+_MAX_ADDRESSES: Final = 8
+_MAX_ALIASES: Final = 16
+_MAX_COMMAND_BYTES: Final = limits.MAX_COMMAND_BYTES // 2
+
+
+def remember(seen: SeenServices, service_map: ServiceMap, now_ms: int) -> dict[str, SeenService]:
+    """Return what is known of all services after a further watch."""
+    day = now_ms // DAY_MS
+    links_by_service: dict[str | None, list[ServiceLink]] = defaultdict(list)
+    for link in filter(_can_get_faults, service_map.links):
+        links_by_service[link.service].append(link)
+    running = {service.name: service for service in service_map.services if len(service.name) <= MAX_CELL_TEXT_LENGTH}
+    updated = {name: _unseen(earlier, service_map) for name, earlier in seen.items() if name not in running}
+    for name, service in running.items():
+        updated[name] = _seen_service(service, links_by_service[name], seen.get(name), day)
+    return updated
+
+
+def memory_commands(seen: SeenServices, service_map: ServiceMap, now_ms: int) -> Iterator[RecordSeenServices]:
+    """Yield the commands that store what a watch has added. There are none if it has seen nothing new that day."""
+    batch: list[SeenService] = []
+    batch_bytes = 0
+    for service in remember(seen, service_map, now_ms).values():
+        if service == seen.get(service.name):
+            continue
+        size = len(pack(service))
+        if batch and batch_bytes + size > _MAX_COMMAND_BYTES:
+            yield RecordSeenServices(tuple(batch))
+            batch = []
+            batch_bytes = 0
+        batch.append(service)
+        batch_bytes += size
+    if batch:
+        yield RecordSeenServices(tuple(batch))
+
+
+def _can_get_faults(link: ServiceLink) -> bool:
+    """Return whether a link leads to another server that is up. Behind a proxy, the packets go to that instead."""
+    is_other_server = link.dependency not in (link.service, OWN_SERVICE) and link.proxy is None
+    is_up = link.dependency_kind is not DependencyKind.NOT_LISTENING
+    return is_other_server and is_up and len(link.dependency) <= MAX_CELL_TEXT_LENGTH
+
+
+def _unseen(earlier: SeenService, service_map: ServiceMap) -> SeenService:
+    if earlier.name in service_map.other_names:
+        return replace(earlier, is_gone=False)
+    return earlier if earlier.is_gone else replace(earlier, is_gone=service_map.lacks(earlier.name))
+
+
+def _seen_service(
+    service: MappedService, links: Sequence[ServiceLink], earlier: SeenService | None, day: int
+) -> SeenService:
+    nodes = service.nodes
+    on_first_node = (instance.container for instance in service.instances if instance.node == nodes[0])
+    return SeenService(
+        name=service.name,
+        kind=service.kind,
+        nodes=nodes,
+        seen_day=day,
+        aliases=service.aliases[:_MAX_ALIASES],
+        instance_count=len(service.instances),
+        container=next(on_first_node, None) if service.kind is ServiceKind.COMPOSE else None,
+        listens=service.listens,
+        release=service.release or (None if earlier is None else earlier.release),
+        links=_merge_links(() if earlier is None else earlier.links, links, day),
+    )
+
+
+def _merge_links(earlier_links: Iterable[SeenLink], links: Sequence[ServiceLink], day: int) -> tuple[SeenLink, ...]:
+    known = {link.dependency: link for link in earlier_links}
+    # A watch without a lookup knows a dependency only by its address, and one with a lookup by its name.
+    names_by_address = {address: link.dependency for link in known.values() for address in _other_addresses(link)}
+    links_by_name: dict[str, list[ServiceLink]] = defaultdict(list)
+    for link in links:
+        links_by_name[names_by_address.get(link.dependency, link.dependency)].append(link)
+    for name, same_links in links_by_name.items():
+        known[name] = _merge_link(known.get(name), _seen_link(name, same_links, day))
+    for link in list(known.values()):
+        for address in _other_addresses(link):
+            if (unnamed := known.pop(address, None)) is not None and link.dependency in known:
+                known[link.dependency] = _merge_link(unnamed, known[link.dependency])
+    latest = sorted(known.values(), key=lambda link: (-link.seen_day, link.dependency))[:MAX_SERVICE_DEPENDENCIES]
+    return tuple(sorted(latest, key=lambda link: link.dependency))
+
+
+def _other_addresses(link: SeenLink) -> list[str]:
+    """Return the addresses of a dependency that is known by its name."""
+    return [] if link.dependency in link.addresses else list(link.addresses)
+
+
+def _seen_link(name: str, links: Sequence[ServiceLink], day: int) -> SeenLink:
+    main_link = max(links, key=lambda link: (link.protocol in ERROR_FAULTS, link.open_connections))
+    addresses = sorted({str(address) for link in links for address in link.addresses}) if is_address(name) else []
+    return SeenLink(
+        dependency=name,
+        node=min(main_link.nodes),
+        seen_day=day,
+        protocol=main_link.protocol,
+        # A redirect covers all ports of a dependency.
+        speaks_http=all(link.protocol == "http" for link in links),
+        server_nodes=main_link.dependency_nodes,
+        has_lasting_connections=any(link.has_lasting_connections for link in links),
+        is_idle=all(link.is_idle for link in links),
+        host_name=min((host_name for link in links for host_name in link.host_names), default=None),
+        addresses=tuple(addresses[:_MAX_ADDRESSES]),
+    )
+
+
+def _merge_link(earlier: SeenLink | None, link: SeenLink) -> SeenLink:
+    if earlier is None:
+        return link
+    protocol_source = earlier if link.protocol is None else link
+    addresses = [*link.addresses, *(address for address in earlier.addresses if address not in link.addresses)]
+    return replace(
+        link,
+        protocol=protocol_source.protocol,
+        speaks_http=protocol_source.speaks_http,
+        has_lasting_connections=link.has_lasting_connections or earlier.has_lasting_connections,
+        is_idle=link.is_idle and earlier.is_idle,
+        host_name=link.host_name or earlier.host_name,
+        addresses=tuple(sorted(addresses[:_MAX_ADDRESSES])),
+    )
+
+
+class SeenSystem:
+    """The services that discovery has seen, with the lookups that planning needs."""
+
+    def __init__(self, services: SeenServices) -> None:
+        self.services = services
+        self._by_alias: dict[str, set[str]] = defaultdict(set)
+        self._by_host: dict[str, set[str]] = defaultdict(set)
+        self._callers: dict[str, set[str]] = defaultdict(set)
+        for service in services.values():
+            for alias in service.aliases:
+                self._by_alias[alias].add(service.name)
+            for link in service.links:
+                self._callers[link.dependency].add(service.name)
+                for address in _other_addresses(link):
+                    self._by_alias[address].add(link.dependency)
+                if is_address(link.dependency):
+                    for address in (link.dependency, *link.addresses):
+                        self._by_host[address.rpartition(":")[0].strip("[]")].add(link.dependency)
+                if link.host_name is not None:
+                    self._by_host[link.host_name].add(link.dependency)
+
+    def full_name(self, name: str) -> str:
+        """Return the name of the one service or dependency that a name or an alias stands for, or else that name."""
+        matches = self._by_alias.get(name, ())
+        return name if name in self.services or len(matches) != 1 else min(matches)
+
+    def all_names(self, name: str) -> set[str]:
+        """Return everything that a name may stand for, which is what an exclusion must cover. It may be a host."""
+        if name in self.services:
+            return {name}
+        return {name, *self._by_alias.get(name, ()), *self._by_host.get(name, ())}
+
+    def knows(self, name: str) -> bool:
+        """Return whether a name stands for anything that was seen."""
+        return any(each in self.services or each in self._callers for each in self.all_names(name))
+
+    def links_of(self, service: str) -> tuple[SeenLink, ...]:
+        """Return the links that a service was seen to have."""
+        return self.services[service].links if service in self.services else ()
+
+    def callers_of(self, dependency: str) -> set[str]:
+        """Return the services that were seen to call a dependency."""
+        return self._callers.get(dependency, set())

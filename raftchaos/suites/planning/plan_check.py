@@ -1,0 +1,68 @@
+"""Checks a suite before it is saved or run: whatever would make its cells fail to start for as long as it stays."""
+
+from collections.abc import Sequence
+from typing import Final
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.state.suite_runs import WINDOW_MARGIN_MS
+from raftchaos.common.errors import InvalidDocument, UsageError
+from raftchaos.common.schema.errors import Origin, Problems, format_value
+from raftchaos.common.schema.violations import InvalidValue, Violation
+from raftchaos.experiments.cells import FaultKind
+from raftchaos.experiments.validation.document import check_structure, resolve_documents
+from raftchaos.experiments.suite_plan import MAX_SUITE_CELLS, CellEvent, ServiceSettings, event_of
+from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS
+from raftchaos.suites.planning.suite_cells import SuiteCell, cell_document, suite_cells
+
+_SAMPLE_DEPENDENCY: Final = "dependency"
+
+
+def check_settings(suite: ResolvedSuite, source: str) -> None:
+    """Raise `InvalidDocument` if the requests or the objectives of a service make no valid experiment.
+
+    That also refuses a credential in a header, which everybody who reads the suite would see.
+    """
+    problems = Problems()
+    services = suite.plan.services or ()
+    with_requests = [each for each in services if each.application or each.audit or each.objectives]
+    for settings in with_requests or services[:1]:
+        for found, violation in _sample_problems(suite, settings):
+            problems.add(Origin(source), ("spec", "services", settings.name), found, violation)
+    problems.raise_if_any()
+
+
+def _sample_problems(suite: ResolvedSuite, settings: ServiceSettings) -> list[tuple[str, Violation]]:
+    """Return what is wrong with a long outage of the service, which is the event with the most probes."""
+    sample = replace(settings, name="service", dependencies=(_SAMPLE_DEPENDENCY,), optional=())
+    plan = replace(suite.plan, services=(sample,), never=(), skip=(), accepted=())
+    try:
+        cells = suite_cells(replace(suite, experiments=(), plan=plan), {}, {})
+    except UsageError:
+        return [("an audit that reads at an invalid address", InvalidValue("a URL or a path in `read`"))]
+    outage = next(cell for cell in cells if cell.definition and cell.definition.fault == FaultKind.DOWN)
+    problems = Problems()
+    if (document := check_structure(cell_document(outage), Origin(outage.name), problems)) is not None:
+        resolve_documents([document], problems)
+    return [(problem.found, problem.violation) for problem in problems.recorded]
+
+
+def check_cells(suite: ResolvedSuite, cells: Sequence[SuiteCell]) -> None:
+    """Raise `UsageError` if a suite has too many cells, or a window in which one of them can never run."""
+    if len(cells) > MAX_SUITE_CELLS:
+        raise UsageError(
+            f"the suite {suite.name} has {len(cells):,} cells, expected at most {MAX_SUITE_CELLS:,}",
+            hint="move some services to a second suite, and list them in this one's `skip`",
+        )
+    if suite.window_seconds is None or not cells:
+        return
+    overhead_seconds = WINDOW_MARGIN_MS / 1000 + (DEFAULT_WATCH_SECONDS if suite.covers_system else 0)
+    too_long = [cell for cell in cells if cell.estimated_seconds + overhead_seconds > suite.window_seconds]
+    if too_long:
+        longest = max(too_long, key=lambda cell: cell.estimated_seconds)
+        raise UsageError(
+            f"a window of {suite.window_seconds:g} s has no room for {len(too_long)} of {len(cells)} experiments, "
+            f"such as {longest.name}",
+            hint=f"set windowSeconds to at least {longest.estimated_seconds + overhead_seconds:.0f}, or skip them",
+        )
