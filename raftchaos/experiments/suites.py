@@ -8,13 +8,13 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from raftchaos.common import limits
+from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.records.record import Count, Record, pack
 from raftchaos.common.schema.api_body import ApiObject
-from raftchaos.common.identity.impersonation import Impersonation
-from raftchaos.experiments.suite_plan import ServiceName, SuitePlan
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.schedules import SuiteSchedule
 from raftchaos.experiments.secrets import without_secrets
+from raftchaos.experiments.suite_plan import ServiceName, SuitePlan
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.probes.spec.resolved import BoundedName
 
@@ -25,7 +25,6 @@ SUITE_LEASE_SECONDS: Final = 15.0
 """An attended suite run starts no task this long after its last renewal. It outlasts an election on a busy cluster."""
 SUITE_RENEWAL_SECONDS: Final = SUITE_LEASE_SECONDS / 5
 """The interval at which a client should renew that lease."""
-
 
 
 class SystemPart(ApiObject, frozen=True):

@@ -9,9 +9,9 @@ from raftchaos.client.messages.suite_summary import SuiteSummary
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Reason
 from raftchaos.experiments.cells import MatrixCell
+from raftchaos.experiments.suite_plan import ServiceName
 from raftchaos.experiments.suites import (
     MAX_SUITE_EXPERIMENTS,
-    ServiceName,
     StopReason,
     SuiteCounts,
     SuiteRunStatus,

@@ -13,11 +13,11 @@ from raftchaos.cluster.state.cells import CellResult
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Record
 from raftchaos.experiments.cell_definition import CellDefinition
+from raftchaos.experiments.suite_plan import ServiceName
 from raftchaos.experiments.suites import (
     MAX_SUITE_EXPERIMENTS,
     SUITE_LEASE_SECONDS,
     ResolvedSuite,
-    ServiceName,
     StopReason,
     SuiteOutcome,
     SuiteRunStatus,

@@ -8,7 +8,13 @@ from msgspec.structs import replace
 
 from raftchaos.common.concealment import Concealer
 from raftchaos.common.schema.errors import Problems, format_value
-from raftchaos.common.schema.violations import FieldConflict, InvalidValue, NotAChoice, SizeLimitExceeded, UnknownReference
+from raftchaos.common.schema.violations import (
+    FieldConflict,
+    InvalidValue,
+    NotAChoice,
+    SizeLimitExceeded,
+    UnknownReference,
+)
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.schedules import SuiteSchedule
 from raftchaos.experiments.spec.documents import ChaosSuite
@@ -67,7 +73,9 @@ def _check_members(suite: Document, spec: SuiteSpec, problems: Problems) -> list
     return members
 
 
-def _check_count(suite: Document, spec: SuiteSpec, experiments: Sequence[ResolvedOrchestration], problems: Problems) -> None:
+def _check_count(
+    suite: Document, spec: SuiteSpec, experiments: Sequence[ResolvedOrchestration], problems: Problems
+) -> None:
     path = (*suite.prefix, "spec", "experiments")
     count = len(experiments) + len(spec.saved_experiments)
     if not count and spec.services is None:

@@ -9,8 +9,6 @@ from typing import Final
 from raftchaos.common.errors import UsageError
 from raftchaos.onboarding.http_request import HttpRequest, Json, origin_of, resolve_link
 from raftchaos.probes.catalog.base import is_url
-from raftchaos.probes.spec.write_audit import RECORD_PLACEHOLDER
-from raftchaos.reports.fixes import AUDIT_EXAMPLE
 
 _LOAD_NAME: Final = "audited jobs"
 _REQUESTS_PER_SECOND: Final = 1

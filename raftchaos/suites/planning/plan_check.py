@@ -6,13 +6,13 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.suite_runs import WINDOW_MARGIN_MS
-from raftchaos.common.errors import InvalidDocument, UsageError
-from raftchaos.common.schema.errors import Origin, Problems, format_value
+from raftchaos.common.errors import UsageError
+from raftchaos.common.schema.errors import Origin, Problems
 from raftchaos.common.schema.violations import InvalidValue, Violation
 from raftchaos.experiments.cells import FaultKind
-from raftchaos.experiments.validation.document import check_structure, resolve_documents
-from raftchaos.experiments.suite_plan import MAX_SUITE_CELLS, CellEvent, ServiceSettings, event_of
+from raftchaos.experiments.suite_plan import MAX_SUITE_CELLS, ServiceSettings
 from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.experiments.validation.document import check_structure, resolve_documents
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS
 from raftchaos.suites.planning.suite_cells import SuiteCell, cell_document, suite_cells
 

@@ -29,7 +29,7 @@ class Selectors:
                 self._rules[service].append(rule)
 
     def matching(self, service: str, dependency: str | None, event: CellEvent | None) -> Iterator[CellSelector]:
-        """Yield the entries that select a cell. Without an event, they must select every cell of the link or service."""
+        """Yield the entries that select a cell. Without an event, they must select a whole link or service."""
         for selector, dependencies in (*self._rules.get(service, ()), *self._rules.get(None, ())):
             # A service has one cell for DNS, whose dependency may change with what discovery sees.
             is_dns_cell = selector.event is event is CellEvent.DNS_FAILS
@@ -94,7 +94,11 @@ class Exclusions:
             target = fault.target_service
             if any(map(self.is_protected, (target, fault.common.service, fault.common.dependency))):
                 return True
-            if fault.type == dns_failure.FAULT.type and target and self._calls_protected(self._system.full_name(target)):
+            if (
+                fault.type == dns_failure.FAULT.type
+                and target
+                and self._calls_protected(self._system.full_name(target))
+            ):
                 return True
         return False
 

@@ -12,27 +12,26 @@ requested from the instance itself if it answers on loopback.
 
 import hashlib
 from collections import Counter
-from functools import lru_cache
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
+from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.common import limits
 from raftchaos.common.network.address import is_loopback
 from raftchaos.common.schema.names import sanitize_name
 from raftchaos.experiments.cells import CellPosition, FaultKind
 from raftchaos.experiments.resolved import SERVICE_RECOVERY_TIMEOUT_SECONDS, seed_of_name
 from raftchaos.experiments.spec.documents import API_VERSION
-from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
-from raftchaos.cluster.state.seen_services import SeenService
+from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.onboarding.http_request import Json
 from raftchaos.probes.catalog import http, service
 from raftchaos.probes.spec.application import EVERY_REQUEST
 from raftchaos.suites.planning.dependency_events import EVENT_BUILDERS, IDLE_LINK_EVENTS, Event, fault_step
-from raftchaos.suites.planning.service_plan import ERROR_FAULTS, Dependency, ServicePlan
-from raftchaos.suites.planning.system_programs import is_system_program
+from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 
 _HANG_SECONDS: Final = 10
 """The time after which a request without a response counts as hanging."""

@@ -3,8 +3,8 @@
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
-from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.cluster.state.seen_services import SeenService
+from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.http_request import Json
 

@@ -8,9 +8,9 @@ import fnmatch
 import re
 from typing import Final
 
+from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.common.schema.names import SYSTEM_NAMESPACES
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
-from raftchaos.cluster.state.seen_services import SeenService
 
 _OPERATING_SYSTEM: Final = """
     systemd systemd-* init dbus dbus-* cron crond atd NetworkManager dhclient dhcpcd avahi-daemon cups cupsd
