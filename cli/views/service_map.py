@@ -20,7 +20,8 @@ def service_map_view(service_map: ServiceMap) -> list[TableContent | str]:
     """Return the table of links, followed by lines of markup about what it may lack."""
     lines = []
     linked = {link.service for link in service_map.links} | {link.dependency for link in service_map.links}
-    idle = [service.name for service in service_map.services if service.name not in {*linked, OWN_SERVICE}]
+    linked.add(OWN_SERVICE)
+    idle = [service.name for service in service_map.services if service.name not in linked]
     if idle:
         lines.append(f"Listening, with no calls seen: {', '.join(idle)}.")
     if service_map.nodes:

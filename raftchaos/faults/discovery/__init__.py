@@ -11,6 +11,8 @@ A node's *inventory* lists its services with their processes and addresses. Faul
 - `http_observer` tells `watch` on which connections HTTP responses arrive.
 - `unix_sockets` tells `watch` which services have connections that it cannot see.
 - `lookup_observer` tells `watch` which names were looked up. DNS responses are the only payload that is read.
+- `server_names` finds the host names of servers. It looks them up with `service_dns`, and keeps `name_history`.
+- `releases` tells which release of a service runs. Like `server_names`, it gives up at a `deadline`.
 - `truncation` limits the size of an inventory that is sent to another node.
 - `join` builds the map.
 

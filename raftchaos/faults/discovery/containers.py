@@ -6,7 +6,7 @@ are gone, and knows nothing of docker-proxy.
 
 import threading
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -16,7 +16,7 @@ from raftchaos.common.network.kubernetes import Json, Kubernetes, in_cluster_url
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery import workloads
 from raftchaos.faults.discovery.naming import NO_CONTAINERS, ContainerCatalog, ServiceName
-from raftchaos.faults.machine.containers import engine_sockets, running_containers
+from raftchaos.faults.machine.containers import engine_sockets, read_image_ids, running_containers
 from raftchaos.faults.results.inventory import AddressTranslation, DiscoveryGap, DiscoveryGapKind, ServiceKind
 
 _KUBERNETES_CACHE_SECONDS: Final = 2.0
@@ -52,6 +52,12 @@ class ContainerReader:
                 self._expires_at = time.monotonic() + _KUBERNETES_CACHE_SECONDS
             return self._catalog
 
+    def read_images(self) -> Mapping[str, tuple[str, ...]]:
+        """Return the IDs of the images of each pod or container, by its UID or ID. The call blocks."""
+        if self._kubernetes_node:
+            return self.read().pod_images
+        return {container_id: (image_id,) for container_id, image_id in read_image_ids().items()}
+
     def _fetch(self) -> ContainerCatalog:
         if not self._kubernetes_node:
             return engine_catalog(running_containers()) if engine_sockets() else NO_CONTAINERS
@@ -70,13 +76,15 @@ def kubernetes_catalog(
 ) -> ContainerCatalog:
     """Return the catalog for a node and its pods, given the Services and EndpointSlices of the whole cluster."""
     names = {}
+    images = {}
     translations = list(workloads.service_translations(services, endpoint_slices))
     networks = list(node["spec"].get("podCIDRs", ()))
     for pod in pods:
         names[kubelet_uid(pod)] = workloads.name_pod(pod, services)
+        images[kubelet_uid(pod)] = workloads.pod_images(pod)
         translations += workloads.host_port_translations(pod)
         networks += workloads.pod_addresses(pod)  # Some network plug-ins ignore the node's range.
-    return ContainerCatalog(names=names, translations=tuple(translations), networks=tuple(networks))
+    return ContainerCatalog(names=names, translations=tuple(translations), networks=tuple(networks), pod_images=images)
 
 
 def engine_catalog(containers: Iterable[RunningContainer]) -> ContainerCatalog:

@@ -6,13 +6,14 @@ Nothing here performs I/O.
 import contextlib
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
 
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.network.well_known_services import SERVICES_BY_PORT
 from raftchaos.common.schema.api_body import MissingNode
+from raftchaos.faults.discovery import releases
 from raftchaos.faults.results.inventory import (
     OWN_SERVICE,
     AddressTranslation,
@@ -22,6 +23,7 @@ from raftchaos.faults.results.inventory import (
     LocalService,
     NodeInventory,
     OutboundCall,
+    ServiceListener,
 )
 from raftchaos.faults.results.service_map import (
     DependencyKind,
@@ -48,6 +50,7 @@ class _Network:
     services: list[LocalService]
     calls: list[OutboundCall]
     may_lack_services: bool
+    listeners_by_port: dict[int, list[tuple[LocalService, ServiceListener]]] = field(default_factory=dict)
 
 
 class _Server(NamedTuple):
@@ -60,6 +63,8 @@ class _Server(NamedTuple):
     product: str | None = None
     proxy: str | None = None
     """The proxy of raftchaos through which the client reaches it."""
+    is_host_name: bool = False
+    """Whether `name` has the host name of a server that is not a service, and thus stands for all its addresses."""
 
 
 class _ResolvedCall(NamedTuple):
@@ -84,14 +89,18 @@ def join_inventories(
     """
     networks = _distinct_networks(inventories)
     index = _AddressIndex(networks, inventories)
+    host_names = _shared_host_names(networks)
     calls_by_link = defaultdict(list)
     for network in networks:
         for call in network.calls:
             client = _client_of(call, network)
+            host_name = call.host_name or call.inferred_host_name or host_names.get((client, call.destination))
             for server in index.find_servers_behind_proxies(call.destination, network):
                 if _is_dependency(client, call, server):
                     visible_server = _seen_from_node(network.node, server, call.destination, environments or {})
-                    link_key = (client, visible_server.name, visible_server.kind, visible_server.port, server.proxy)
+                    visible_server = _with_host_name(visible_server, host_name, call.destination)
+                    kind = None if visible_server.is_host_name else visible_server.kind
+                    link_key = (client, visible_server.name, kind, visible_server.port, server.proxy)
                     calls_by_link[link_key].append(_ResolvedCall(network.node, call, visible_server))
     links = [_describe_link(client, calls) for (client, *_), calls in calls_by_link.items()]
     links.sort(key=lambda link: (link.service is None, link.service, link.dependency, link.port))
@@ -104,6 +113,25 @@ def join_inventories(
         missing_nodes=tuple(sorted(missing_nodes, key=lambda node: node.name)),
         other_names=_other_names(inventories.values(), services),
     )
+
+
+def _shared_host_names(networks: Iterable[_Network]) -> dict[tuple[str | None, TcpAddress], str]:
+    """Return the names by which any instance of a service knows some addresses, for the instances that do not tell."""
+    names: dict[tuple[str | None, TcpAddress], str] = {}
+    for network in networks:
+        for call in network.calls:
+            name = call.host_name or call.inferred_host_name
+            if name is not None and call.service is not None and not call.destination.is_loopback:
+                for address in (call.destination, *call.other_addresses):
+                    names[call.service, address] = min(name, names.get((call.service, address), name))
+    return names
+
+
+def _with_host_name(server: _Server, host_name: str | None, dialed: TcpAddress) -> _Server:
+    """Call a server NAME:PORT if it is otherwise known only by the address that was dialed."""
+    if host_name is None or server.proxy or server.kind not in (DependencyKind.EXTERNAL, DependencyKind.UNIDENTIFIED):
+        return server
+    return server._replace(name=f"{host_name}:{dialed.port}", is_host_name=True)
 
 
 def _other_names(inventories: Iterable[NodeInventory], services: Iterable[MappedService]) -> tuple[str, ...]:
@@ -148,10 +176,16 @@ class _AddressIndex:
         for network in networks:
             for host in network.namespace.addresses:
                 self._networks_by_host[host].append(network)
-        self._translations_by_port: dict[int, list[tuple[str, AddressTranslation]]] = defaultdict(list)
+        # A wildcard or a loopback address applies only on its own node, and is listed under that instead of a host.
+        self._translations: dict[tuple[str, int], list[tuple[str, AddressTranslation]]] = defaultdict(list)
+        self._node_translations: dict[tuple[str, int], list[tuple[str, AddressTranslation]]] = defaultdict(list)
         for node, inventory in sorted(inventories.items()):
             for translation in inventory.translations:
-                self._translations_by_port[translation.address.port].append((node, translation))
+                address = translation.address
+                if address.is_wildcard or address.is_loopback:
+                    self._node_translations[node, address.port].append((node, translation))
+                else:
+                    self._translations[address.host, address.port].append((node, translation))
         # The peers of one machine share a network namespace, which is listed under only one of them.
         self._proxies_by_port: dict[int, list[tuple[str, LocalProxy]]] = defaultdict(list)
         self._hosts_by_node = {node: _host_namespace(inventory) for node, inventory in inventories.items()}
@@ -164,6 +198,7 @@ class _AddressIndex:
             if _sees_all_processes(inventory)
             for text in inventory.container_networks
         }
+        self._prefixes = {(network.version, network.prefixlen) for network in self._container_networks}
 
     def find_servers_behind_proxies(self, address: TcpAddress, client: _Network) -> list[_Server]:
         """Return the servers at an address, with each proxy of raftchaos replaced by its upstream."""
@@ -199,9 +234,7 @@ class _AddressIndex:
         network = client if is_local else self._find_network(address.host, client.node)
         servers = []
         translated_name = None
-        for node, translation in self._translations_by_port[address.port]:
-            if not _translates(translation, node, address, network):
-                continue
+        for node, translation in self._find_translations(address, network):
             translated_name = translation.name or translated_name
             for target in translation.targets:
                 server = _server_in(self._find_network(target.host, node), target)
@@ -213,12 +246,21 @@ class _AddressIndex:
             return [_Server(translated_name, DependencyKind.SERVICE, address.port)]
         return [] if self._is_of_former_container(address.host) else [_server_in(network, address)]
 
+    def _find_translations(self, address: TcpAddress, network: _Network | None) -> list[tuple[str, AddressTranslation]]:
+        """Return the translations that apply to an address, which belongs to `network`, each with its node."""
+        translations = list(self._translations.get((address.host, address.port), ()))
+        if network is not None and network.namespace.is_host:
+            at_node = self._node_translations.get((network.node, address.port), ())
+            translations += [(node, each) for node, each in at_node if _accepts(each.address, address)]
+        return translations
+
     def _is_of_former_container(self, host: str) -> bool:
         """Return whether an address is one of those for containers and pods, but none has it now."""
         if host in self._networks_by_host:
             return False
         address = ip_address(host)
-        return any(address in network for network in self._container_networks)
+        lengths = [length for version, length in self._prefixes if version == address.version]
+        return any(ip_network((address, length), strict=False) in self._container_networks for length in lengths)
 
     def _find_network(self, host: str, client_node: str) -> _Network | None:
         """Return the namespace that has an address, or None if that is not known."""
@@ -238,14 +280,6 @@ def _sees_all_processes(inventory: NodeInventory) -> bool:
     return not has_hidden_users and not inventory.is_truncated
 
 
-def _translates(translation: AddressTranslation, node: str, address: TcpAddress, network: _Network | None) -> bool:
-    """Return whether a node's translation applies to an address, which belongs to `network`."""
-    if translation.address.is_wildcard or translation.address.is_loopback:
-        is_at_node = network is not None and network.node == node and network.namespace.is_host
-        return is_at_node and _accepts(translation.address, address)
-    return translation.address == address
-
-
 def _server_in(network: _Network | None, address: TcpAddress) -> _Server:
     if network is None:
         return _Server(str(address), DependencyKind.EXTERNAL, address.port)
@@ -253,11 +287,10 @@ def _server_in(network: _Network | None, address: TcpAddress) -> _Server:
     for unowned in network.namespace.unowned_listeners:
         if _accepts(unowned, address):
             servers[unowned] = _Server(str(address), DependencyKind.UNIDENTIFIED, address.port, network)
-    for service in network.services:
-        for listener in service.listeners:
-            if _accepts(listener.address, address):
-                server = _Server(service.name, DependencyKind.SERVICE, address.port, network, listener.product)
-                servers[listener.address] = server
+    for service, listener in network.listeners_by_port.get(address.port, ()):
+        if _accepts(listener.address, address):
+            server = _Server(service.name, DependencyKind.SERVICE, address.port, network, listener.product)
+            servers[listener.address] = server
     if not servers:
         kind = DependencyKind.UNIDENTIFIED if network.may_lack_services else DependencyKind.NOT_LISTENING
         return _Server(str(address), kind, address.port, network)
@@ -280,7 +313,10 @@ def _distinct_networks(inventories: Mapping[str, NodeInventory]) -> list[_Networ
             for namespace in inventory.namespaces
         }
         for service in inventory.services:
-            by_inode[service.namespace].services.append(service)
+            network = by_inode[service.namespace]
+            network.services.append(service)
+            for listener in service.listeners:
+                network.listeners_by_port.setdefault(listener.address.port, []).append((service, listener))
         for call in inventory.calls:
             by_inode[call.namespace].calls.append(call)
         for inode, network in by_inode.items():
@@ -318,10 +354,14 @@ def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) 
     servers = [resolved.server for resolved in resolved_calls]
     # A call to a load balancer is listed once for each server behind it.
     calls = {(resolved.node, resolved.call) for resolved in resolved_calls}
-    server = servers[0]
+    server = min(servers, key=lambda server: server.kind is not DependencyKind.EXTERNAL)
     addresses = {call.destination for _, call in calls}
-    # A relay such as HAProxy can serve another protocol at each of its addresses.
-    speaks_http = addresses == {call.destination for _, call in calls if call.has_received_http}
+    http_addresses = {call.destination for _, call in calls if call.has_received_http}
+    if server.is_host_name:
+        speaks_http = bool(http_addresses)  # Some of its addresses may not have been reachable.
+        addresses.update(address for _, call in calls for address in call.other_addresses)
+    else:  # A relay such as HAProxy can serve another protocol at each of its addresses.
+        speaks_http = addresses == http_addresses
     return ServiceLink(
         service=client,
         nodes=tuple(sorted({node for node, _ in calls})),
@@ -343,6 +383,7 @@ def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) 
 def _describe_services(networks: Sequence[_Network], clients: set[str | None]) -> tuple[MappedService, ...]:
     instances_by_name = defaultdict(list)
     aliases_by_name: dict[str, set[str]] = defaultdict(set)
+    releases_by_name: dict[str, set[str]] = defaultdict(set)
     kinds_by_name = {}
     for network in networks:
         for service in network.services:
@@ -358,10 +399,15 @@ def _describe_services(networks: Sequence[_Network], clients: set[str | None]) -
                 )
                 instances_by_name[service.name].append(instance)
                 aliases_by_name[service.name].update(service.aliases)
+                releases_by_name[service.name].update(service.releases)
                 kinds_by_name[service.name] = service.kind
     return tuple(
         MappedService(
-            name=name, kind=kind, aliases=tuple(sorted(aliases_by_name[name])), instances=tuple(instances_by_name[name])
+            name=name,
+            kind=kind,
+            aliases=tuple(sorted(aliases_by_name[name])),
+            instances=tuple(instances_by_name[name]),
+            release=releases.combine(releases_by_name[name]),
         )
         for name, kind in sorted(kinds_by_name.items())
     )

@@ -34,6 +34,7 @@ class LookupObserver:
     def __init__(self, namespaces: Sequence[netns.NetNamespace]) -> None:
         self._namespaces = sorted(namespaces, key=lambda namespace: not namespace.is_own)[:_MAX_NAMESPACES]
         self._lookups: dict[tuple[int, str], Counter[str]] = defaultdict(Counter)
+        self._hosts: dict[tuple[int, str], set[str]] = defaultdict(set)
         self._record_count = 0
         self._resources = contextlib.ExitStack()
 
@@ -59,6 +60,10 @@ class LookupObserver:
         """Return how often each name has given an IP address in the namespace with this inode."""
         return self._lookups.get((namespace, host), Counter())
 
+    def hosts_of(self, namespace: int, name: str) -> set[str]:
+        """Return the IP addresses that a name has given in the namespace with this inode."""
+        return self._hosts.get((namespace, name), set())
+
     def _read_until(self, selector: selectors.BaseSelector, stop: threading.Event) -> None:
         is_last_round = False
         while not is_last_round:
@@ -76,6 +81,7 @@ class LookupObserver:
             self._record_count += len(response.records)
             for record in response.records:
                 self._lookups[namespace, str(record.address)][response.name] += 1
+                self._hosts[namespace, response.name].add(str(record.address))
 
 
 def _open_sockets(resources: contextlib.ExitStack, selector: selectors.BaseSelector, namespace: int) -> None:

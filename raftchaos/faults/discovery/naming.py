@@ -1,5 +1,6 @@
 """Decide to which service a process belongs: that of its container, or else its systemd unit, or else its program."""
 
+import itertools
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
@@ -59,6 +60,8 @@ class ContainerCatalog:
     networks: tuple[str, ...] = ()
     """The IP addresses and ranges that only this node's containers use."""
     gaps: tuple[DiscoveryGap, ...] = ()
+    pod_images: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    """The digests of the images of each pod, by its UID."""
 
 
 NO_CONTAINERS: Final = ContainerCatalog()
@@ -147,7 +150,7 @@ def program_name(process_name: str, argv: Sequence[str] = ()) -> str:
     if _INTERPRETER.fullmatch(executable):
         # The kernel names a process after its script only if the script itself was executed.
         is_named_after_script = any(_base_name(argument).startswith(process_name) for argument in argv[1:3])
-        name = _entry_point(executable, argv[1:]) or (process_name if is_named_after_script else executable)
+        name = _entry_point_name(executable, argv[1:]) or (process_name if is_named_after_script else executable)
     elif len(process_name) == _MAX_PROCESS_NAME_LENGTH and executable.startswith(process_name):
         name = executable
     if name.partition(".")[0] == OWN_SERVICE:
@@ -157,21 +160,33 @@ def program_name(process_name: str, argv: Sequence[str] = ()) -> str:
     return first_word[0][:_MAX_NAME_LENGTH] if first_word else "unnamed"
 
 
-def _entry_point(interpreter: str, arguments: Sequence[str]) -> str | None:
-    """Return what an interpreter runs, judged by its first argument that is not an option."""
+def interpreter_of(executable: str) -> str | None:
+    """Return the interpreter that a path leads to, such as `python` for /usr/bin/python3.15, or None."""
+    match = _INTERPRETER.fullmatch(_base_name(executable))
+    return match[1] if match else None
+
+
+def find_entry_point(arguments: Sequence[str]) -> str | None:
+    """Return what an interpreter runs, which is its first argument that is not an option. It may be a secret."""
     for previous, argument in zip((None, *arguments), arguments, strict=False):
         if argument in _OPTIONS_WITH_CODE:
             return None
-        if argument.startswith("-") or previous in _OPTIONS_WITH_VALUE:
-            continue
-        if script := _SCRIPT.fullmatch(_base_name(argument)):
-            return script[1]
-        if _PLAIN_PATH.fullmatch(argument) and "/bin/" in argument:
-            return _base_name(argument)
-        if (previous == "-m" or interpreter == "java") and _MODULE_OR_CLASS.fullmatch(argument):
+        if not argument.startswith("-") and previous not in _OPTIONS_WITH_VALUE:
             return argument
-        return None
     return None
+
+
+def _entry_point_name(interpreter: str, arguments: Sequence[str]) -> str | None:
+    """Return the name of what an interpreter runs, if that is clearly a script, a module or a class."""
+    argument = find_entry_point(arguments)
+    if argument is None:
+        return None
+    if script := _SCRIPT.fullmatch(_base_name(argument)):
+        return script[1]
+    if _PLAIN_PATH.fullmatch(argument) and "/bin/" in argument:
+        return _base_name(argument)
+    is_module = ("-m", argument) in itertools.pairwise(arguments)
+    return argument if (is_module or interpreter == "java") and _MODULE_OR_CLASS.fullmatch(argument) else None
 
 
 def _base_name(path: str) -> str:

@@ -8,7 +8,7 @@ import contextlib
 import threading
 import time
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -20,7 +20,10 @@ from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.http_observer import CallConnections, HttpObserver, has_received_http
 from raftchaos.faults.discovery.inventory import NamespaceSnapshot, NodeReader, ServiceProcess, add_sockets
 from raftchaos.faults.discovery.lookup_observer import LookupObserver
+from raftchaos.faults.discovery.name_history import NODE_HISTORY
 from raftchaos.faults.discovery.naming import ServiceName, program_name
+from raftchaos.faults.discovery.releases import find_releases
+from raftchaos.faults.discovery.server_names import name_servers
 from raftchaos.faults.discovery.tracepoint import (
     Connected,
     ConnectionTrace,
@@ -208,6 +211,7 @@ class _Watch:
         idle_connections = Counter[_Call]()
         idle_sockets = self._find_idle_sockets()
         open_ports: dict[_Call, set[int]] = defaultdict(set)
+        holders: dict[_Call, int] = {}
         for inode, namespace in namespaces.items():
             for client in _open_clients(namespace):
                 call = _Call(inode, _owner(namespace, client.inode), client.destination)
@@ -215,6 +219,8 @@ class _Watch:
                 brief_connections[call] += self._is_brief(inode, client)
                 idle_connections[call] += client.inode in idle_sockets
                 open_ports[call].add(client.source_port)
+                if owner := namespace.owners.get(client.inode):
+                    holders[call] = owner.pid
         # Any other namespace belongs to another node, or to a container that is gone.
         busiest_first = (open_connections + self._new_connections).most_common()
         own_calls = [call for call, _ in busiest_first if call.namespace in namespaces]
@@ -226,6 +232,7 @@ class _Watch:
         host_names = _find_host_names(own_calls, self._new_connections, lookups)
         services = {(service.namespace, service.name): service for service in inventory.services}
         calls = []
+        caller_pids = {}
         for call in own_calls[:MAX_CALLS]:
             if call.service is not None and (call.namespace, call.service.name) not in services:
                 if call.service.kind.is_containerized:  # It is gone, and another may have its namespace's inode.
@@ -244,13 +251,16 @@ class _Watch:
                     host_name=host_names.get(call),
                 )
             )
-        return replace(
+            if call in holders:
+                caller_pids[calls[-1]] = holders[call]
+        inventory = replace(
             inventory,
-            services=_with_unix_sockets(services.values(), calls),
+            services=_with_details(services.values(), calls, self._containers.read_images()),
             calls=tuple(calls),
             watched_seconds=self._seconds - self._remaining_seconds(),
             gaps=(*inventory.gaps, *self._gaps),
         )
+        return replace(inventory, calls=name_servers(inventory, caller_pids, lookups, NODE_HISTORY))
 
 
 class _ClientTracker:
@@ -310,19 +320,26 @@ def _find_http_calls(connections: Mapping[_Call, CallConnections], observer: Htt
     return http_calls
 
 
-def _with_unix_sockets(services: Iterable[LocalService], calls: Iterable[OutboundCall]) -> tuple[LocalService, ...]:
-    """Add their Unix sockets to the services that listen or call, since only those appear in the map."""
+def _with_details(
+    services: Collection[LocalService], calls: Iterable[OutboundCall], images: Mapping[str, Sequence[str]]
+) -> tuple[LocalService, ...]:
+    """Add their Unix sockets and releases to the services that listen or call, since only those appear in the map."""
     clients = {(call.namespace, call.service) for call in calls}
+
+    def is_mapped(service: LocalService) -> bool:
+        return bool(service.pids and (service.listeners or (service.namespace, service.name) in clients))
+
+    releases = find_releases([each for each in services if is_mapped(each) and each.name != OWN_SERVICE], images)
     paths_by_namespace: dict[int, dict[int, str]] = {}
     completed = []
     for service in services:
         paths: tuple[str, ...] = ()
-        if service.pids and (service.listeners or (service.namespace, service.name) in clients):
+        if is_mapped(service):
             if service.namespace not in paths_by_namespace:
                 namespace = NetNamespace(service.namespace, f"/proc/{service.pids[0]}/ns/net")
                 paths_by_namespace[service.namespace] = read_socket_paths(namespace)
             paths = paths_held_by(service.pids, paths_by_namespace[service.namespace])
-        completed.append(replace(service, unix_sockets=paths))
+        completed.append(replace(service, unix_sockets=paths, releases=releases.get(service, ())))
     return tuple(completed)
 
 

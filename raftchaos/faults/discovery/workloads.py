@@ -67,6 +67,14 @@ def pod_addresses(pod: Json) -> list[str]:
     return [entry["ip"] for entry in pod["status"].get("podIPs") or ()]
 
 
+def pod_images(pod: Json) -> tuple[str, ...]:
+    """Return the digests of the images that a pod runs, or none until all are known. A registry's name is left out."""
+    statuses = [*pod["status"].get("containerStatuses", ()), *pod["status"].get("initContainerStatuses", ())]
+    image_ids = {status["name"]: status.get("imageID", "") for status in statuses}
+    running = [image_ids.get(container.get("name"), "") for container in long_running_containers(pod["spec"]).values()]
+    return tuple(image_id.rpartition(":")[2] for image_id in running) if all(running) else ()
+
+
 def host_port_translations(pod: Json) -> Iterator[AddressTranslation]:
     """Yield the ports that a pod publishes on its node."""
     for container in long_running_containers(pod["spec"]).values():

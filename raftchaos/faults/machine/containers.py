@@ -3,6 +3,8 @@
 A container name is first resolved to an ID through the API of a container *engine*, Docker or Podman.
 """
 
+import contextlib
+import json
 import os
 import re
 from collections.abc import Iterable, Sequence
@@ -10,12 +12,15 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.network.blocking_http import HttpEndpoint, fetch
 from raftchaos.common.network.container_engine import ENGINE_SOCKETS, RunningContainer, list_engine_containers
 from raftchaos.faults.machine.procfs import ProcessStatus
 
 _ID_PREFIX_PATTERN: Final = re.compile(r"[0-9a-f]{12,64}")
 _FULL_ID_PATTERN: Final = re.compile(r"(?<![0-9a-f])[0-9a-f]{64}(?![0-9a-f])")
 _MAX_LISTED_NAMES: Final = 10
+_ENGINE_TIMEOUT_SECONDS: Final = 1.0
+_MAX_RESPONSE_BYTES: Final = 4 * 1024 * 1024
 
 
 def container_pids(name: str, candidates: Iterable[ProcessStatus]) -> frozenset[int]:
@@ -89,6 +94,20 @@ def engine_sockets() -> list[str]:
     """Return the sockets of the engines that this node has."""
     # `is_socket` alone would raise an error for a folder that only root may enter, such as that of Podman.
     return [path for path in ENGINE_SOCKETS if os.path.exists(path) and Path(path).is_socket()]
+
+
+def read_image_ids() -> dict[str, str]:
+    """Return the ID of each running container's image, by the container's ID. An engine that fails is left out."""
+    image_ids = {}
+    for socket_path in engine_sockets():
+        endpoint = HttpEndpoint("localhost", unix_socket=Path(socket_path))
+        with contextlib.suppress(OSError, ValueError, KeyError, TypeError):
+            response = fetch(
+                endpoint, "GET", "/containers/json", timeout=_ENGINE_TIMEOUT_SECONDS, max_bytes=_MAX_RESPONSE_BYTES
+            )
+            for entry in json.loads(response.body):
+                image_ids[str(entry["Id"])] = str(entry["ImageID"]).removeprefix("sha256:")
+    return image_ids
 
 
 def running_containers() -> list[RunningContainer]:

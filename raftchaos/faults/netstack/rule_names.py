@@ -13,6 +13,8 @@ KEYWORD_BY_IP_VERSION: Final = {4: "ip", 6: "ip6"}
 """The name by which a rule refers to the header of each version of IP."""
 
 
+OWN_LOOKUP_MARK: Final = 0x7261666C
+"""The mark of the DNS queries that the peer sends from the network namespace of a service."""
 DELAYED_MARK: Final = 0x72616664
 """The mark of a packet that returns to loopback from a TUN device, and so passes the output hook a second time."""
 

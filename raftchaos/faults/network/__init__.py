@@ -16,7 +16,7 @@ The faults are `partition`, `packet_loss`, `packet_reject`, `dead_connections`, 
 - `exemption_policy` decides which traffic a fault spares.
 - `open_connections` finds and resets the selected connections.
 - `delay_worker` and `delay_process` delay packets where the kernel lacks netem.
-- `service_dns` and `temporary_routes` serve `address_change`, which moves a name.
+- `temporary_routes` serves `address_change`, which moves a name.
 - `live_rules` reads the active rules back, and `undo` reverts the faults.
 
 `raftchaos.faults.rules` generates the rules, and `raftchaos.faults.netstack` talks to the kernel.

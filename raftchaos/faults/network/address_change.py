@@ -39,14 +39,15 @@ from raftchaos.common.system.threads import run_blocking
 from raftchaos.common.text import join_names
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.catalog.address_change import FAULT, AddressChangeParameters
+from raftchaos.faults.discovery import service_dns
+from raftchaos.faults.discovery.service_dns import Answer
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.machine import pods
 from raftchaos.faults.machine.procfs import oldest_pid
 from raftchaos.faults.netstack import netns, nftables
 from raftchaos.faults.netstack.sock_diag import Endpoint
-from raftchaos.faults.network import service_dns, temporary_routes, undo
+from raftchaos.faults.network import temporary_routes, undo
 from raftchaos.faults.network.nft_fault import NetworkInjection, NftFault
-from raftchaos.faults.network.service_dns import Answer
 from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.rules import address_rules, selection_rules
 from raftchaos.faults.rules.address_rules import RETURNED_COUNTER, STALE_COUNTER, Moves

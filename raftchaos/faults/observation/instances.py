@@ -130,9 +130,8 @@ class InstanceFinder:
             if instance.namespace is None or observation.selection.called is None:
                 continue
             try:
-                destinations = self._services.find_destinations(
-                    observation.selection, instance.namespace, instance.dependency
-                )
+                client = Client(instance.namespace, pids=instance.pids)
+                destinations = self._services.find_destinations(observation.selection, client, instance.dependency)
                 if not destinations.endpoints:
                     raise destinations.absence or NotFound(f"{observation.selection.called} has no address")
                 instances[label] = replace(instance, dependency=destinations.endpoints)

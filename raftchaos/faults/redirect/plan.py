@@ -18,7 +18,7 @@ from raftchaos.faults.netstack.netns import NetNamespace
 from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.redirect import trial_connections
 from raftchaos.faults.redirect.direct_connections import DirectConnections
-from raftchaos.faults.selection import host_resolver, target_resolver
+from raftchaos.faults.selection import host_resolver, outside_hosts, target_resolver
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.spec.traffic_access import Consent, TrafficAccess
@@ -57,7 +57,7 @@ class RedirectPlan:
     selection: Selection
     traffic: Traffic
     tls_host: TlsHost | None = None
-    """If set, all calls to its port are redirected, and `traffic` has only the addresses that the node knows for it."""
+    """If set, all calls to its port are redirected, and `traffic` has only the addresses that are known for it."""
     fault_types: frozenset[str] = frozenset()
     consents: frozenset[str] = frozenset()
 
@@ -186,10 +186,9 @@ def _find_tls_host(selection: Selection, pod: Pod) -> TlsHost | None:
 
 def _plan_by_name(selection: Selection, pod: Pod, tls_host: TlsHost) -> RedirectPlan:
     (namespace,) = target_resolver.resolve_namespaces(None, [pod])
-    networks = []
-    with contextlib.suppress(NotFound):  # The pod may be able to resolve a name that the node cannot.
-        networks = host_resolver.resolve_names_blocking([tls_host.name])
-    destinations = frozenset(Endpoint(network.network_address, tls_host.port) for network in networks)
+    destinations: frozenset[Endpoint] = frozenset()
+    with contextlib.suppress(NotFound):  # The pod's program may have another way to resolve the name.
+        destinations = outside_hosts.find_endpoints(tls_host.name, tls_host.port, Client(namespace))
     return RedirectPlan(selection, Traffic(Client(namespace), destinations), tls_host)
 
 

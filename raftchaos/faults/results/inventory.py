@@ -74,6 +74,8 @@ class LocalService(ApiObject, frozen=True, kw_only=True):
     """The processes by who has started them. Any user can give a program the name of a service."""
     unix_sockets: tuple[str, ...] = ()
     """The paths of some Unix sockets that it serves or is connected to. They are read only during a watch."""
+    releases: tuple[str, ...] = ()
+    """The digests of the programs or images that run. They are read only during a watch."""
 
     def has_name(self, name: str) -> bool:
         """Return whether a name is that of the service, or one of its aliases."""
@@ -122,6 +124,15 @@ class OutboundCall(ApiObject, frozen=True, kw_only=True):
     """Whether an HTTP/1 response was seen to arrive during the watch."""
     host_name: str | None = None
     """The name that the client looked up in DNS during the watch, and that gave this address."""
+    inferred_host_name: str | None = None
+    """The name by which the client knows the server, if it was not seen to look that up."""
+    other_addresses: tuple[TcpAddress, ...] = ()
+    """The other addresses of either name."""
+
+    @property
+    def has_lasting_connections(self) -> bool:
+        """Whether a connection may stay open between requests."""
+        return self.open_connections > self.brief_connections
 
 
 class LocalProxy(ApiObject, frozen=True, kw_only=True):

@@ -51,7 +51,7 @@ class DependencyKind(StrEnum):
     """What is known about the server of a link."""
 
     SERVICE = "service"
-    """It is a service, which a fault selects with `dependency`. All other kinds are selected with `externalHost`."""
+    """It is a service, which a fault selects with `dependency`. All other kinds are selected by HOST:PORT."""
     EXTERNAL = "external"
     """Its address belongs to none of the nodes that responded, or to one of another environment."""
     UNIDENTIFIED = "unidentified"
@@ -68,13 +68,13 @@ class ServiceLink(ApiObject, frozen=True, kw_only=True):
     nodes: tuple[str, ...]
     """The nodes on which the calls were seen."""
     dependency: str
-    """The name of the server if it is a service, and otherwise HOST:PORT."""
+    """The name of the server if it is a service, and otherwise HOST:PORT, with its host name if that is known."""
     dependency_kind: DependencyKind
     dependency_nodes: tuple[str, ...]
     port: int
     """The port on which the server listens."""
     addresses: tuple[TcpAddress, ...]
-    """The addresses that the clients dialed."""
+    """The addresses that the clients dialed, and all others of the host name in `dependency`."""
     protocol: str | None
     """`http` if that was observed at every address. Otherwise a guess from the program or port, such as redis."""
     open_connections: int

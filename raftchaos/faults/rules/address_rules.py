@@ -18,7 +18,12 @@ from raftchaos.common.network import nat
 from raftchaos.common.network.moved_addresses import MOVED_NETWORKS, Address
 from raftchaos.faults.netstack import dns_messages
 from raftchaos.faults.netstack.dns_messages import DNS_PORT
-from raftchaos.faults.netstack.rule_names import KEYWORD_BY_IP_VERSION, NftScriptBuilder, base_chain_spec
+from raftchaos.faults.netstack.rule_names import (
+    KEYWORD_BY_IP_VERSION,
+    OWN_LOOKUP_MARK,
+    NftScriptBuilder,
+    base_chain_spec,
+)
 from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.rules import selection_rules
 from raftchaos.faults.rules.ruleset import EARLY_PRIORITY, INCOMING, LATE_PRIORITY
@@ -72,6 +77,7 @@ def render_moves(table: str, name: str, owner: SocketOwner | None, moves: Moves,
     is_query = f"udp dport {DNS_PORT}"
     own_senders = selection_rules.sender_conditions(builder, owner)
     recording = [f"{is_query} delete {ports} {{ udp sport }}"]  # Another program may have had the port.
+    recording.append(f"meta mark {OWN_LOOKUP_MARK:#x} accept")  # A probe's lookup must not count as an effect.
     recording += [f"{is_query} {is_own} update {ports} {{ udp sport }}" for is_own in own_senders]
     builder.add_chain("queries", [guard, *recording], base_chain_spec("filter", "output", EARLY_PRIORITY))
 

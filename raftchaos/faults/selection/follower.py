@@ -12,6 +12,7 @@ import time
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Executor
 from dataclasses import replace
+from functools import partial
 from typing import Final, NamedTuple
 
 from raftchaos.common.errors import NotFound, RaftchaosError, Refused
@@ -46,7 +47,7 @@ class Follower:
         threads: Executor,
         *,
         find_client: Callable[[], Client] | None,
-        find_destinations: Callable[[frozenset[Endpoint]], FoundDestinations] | None,
+        find_destinations: Callable[[Client, frozenset[Endpoint]], FoundDestinations] | None,
     ) -> None:
         """Start to follow. The two lookups block and run in `threads`. None stands for an end that cannot change."""
         self.traffic = traffic
@@ -133,13 +134,13 @@ class Follower:
         if client.owner is not None:
             await self._change(client=replace(client, owner=SocketOwner(), pids=frozenset(), listeners=frozenset()))
 
-    async def _follow_destinations(self, find: Callable[[frozenset[Endpoint]], FoundDestinations]) -> None:
+    async def _follow_destinations(self, find: Callable[[Client, frozenset[Endpoint]], FoundDestinations]) -> None:
         missing_since = None
         while True:
             await asyncio.sleep(_REFRESH_SECONDS)
-            previous = self.traffic.destinations or frozenset()
+            look_up = partial(find, self.traffic.client, self.traffic.destinations or frozenset())
             try:
-                endpoints, problem = await asyncio.get_running_loop().run_in_executor(self._threads, find, previous)
+                endpoints, problem = await asyncio.get_running_loop().run_in_executor(self._threads, look_up)
                 await self._change(destinations=endpoints)
             except Refused as error:
                 self._lose(error.message)

@@ -29,7 +29,7 @@ from raftchaos.faults.netstack.netns import NetNamespace
 from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.parameters.network_parameters import Namespace
 from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeInventory, ServiceKind
-from raftchaos.faults.selection import destinations, host_resolver, target_resolver
+from raftchaos.faults.selection import destinations, host_resolver, outside_hosts, target_resolver
 from raftchaos.faults.selection.clients import exclusive_owner, exclusive_users
 from raftchaos.faults.selection.follower import ChangeHandler, Follower, FoundDestinations, is_running
 from raftchaos.faults.selection.lookup import DependencyQuery, OtherNodes, find_instances, unknown_name
@@ -77,7 +77,7 @@ class ServiceResolver:
             others = self._read_others(query)
         selected = []
         for client in clients:
-            endpoints, absence = self.find_destinations(selection, client.namespace, frozenset(), inventory, others)
+            endpoints, absence = self.find_destinations(selection, client, frozenset(), inventory, others)
             if absence is not None:
                 raise absence
             selected.append(Traffic(client, endpoints))
@@ -111,7 +111,7 @@ class ServiceResolver:
             on_change,
             _FOLLOWER_THREADS,
             find_client=partial(self._find_client_again, selection, namespace) if follows_client else None,
-            find_destinations=partial(self.find_destinations, selection, namespace) if selection.called else None,
+            find_destinations=partial(self.find_destinations, selection) if selection.called else None,
         )
 
     def _find_client_again(self, selection: Selection, namespace: NetNamespace) -> Client:
@@ -125,7 +125,7 @@ class ServiceResolver:
     def find_destinations(
         self,
         selection: Selection,
-        namespace: NetNamespace,
+        client: Client,
         previous: frozenset[Endpoint],
         local: NodeInventory | None = None,
         others: OtherNodes | None = None,
@@ -134,10 +134,8 @@ class ServiceResolver:
         if len(previous) > _MAX_FORMER_ADDRESSES:
             previous = frozenset()
         if selection.called_address is not None:
-            host, port = selection.called_address
-            networks, host_names = host_resolver.split_hosts([host])
-            networks += host_resolver.resolve_names_blocking(host_names)
-            return FoundDestinations(previous | {Endpoint(network.network_address, port) for network in networks})
+            return FoundDestinations(_find_host(*selection.called_address, client, previous))
+        namespace = client.namespace
         name = str(selection.dependency)
         others = others or self._read_others(DependencyQuery(selection.environment, name, previous))
         inventories = [local or self.read_local(), *others.inventories]
@@ -146,6 +144,19 @@ class ServiceResolver:
         current, vacated = destinations.dependency_endpoints(name, namespace.inode, inventories, previous)
         absence = None if current else destinations.unreachable_dependency(name, inventories, others)
         return FoundDestinations(current | vacated, absence)
+
+
+def _find_host(host: str, port: int, client: Client, previous: frozenset[Endpoint]) -> frozenset[Endpoint]:
+    """Return `previous` and the endpoints of HOST:PORT. Raises `NotFound` if there are none at all."""
+    networks, _ = host_resolver.split_hosts([host])
+    if networks:
+        return previous | {Endpoint(network.network_address, port) for network in networks}
+    try:
+        return previous | outside_hosts.find_endpoints(host, port, client)
+    except NotFound:
+        if not previous:
+            raise
+        return previous  # Another fault may block DNS, and then the client learns no new address either.
 
 
 def _find_clients(selection: Selection, pods: Sequence[Pod], inventory: NodeInventory) -> list[Client]:

@@ -27,7 +27,8 @@ def with_link_nodes(experiment: ResolvedOrchestration, service_map: ServiceMap) 
         return experiment
     clients = _full_names(service_map, watcher.watched_service)
     servers = _full_names(service_map, watcher.watched_dependency)
-    links = [link for link in service_map.links if link.service in clients and link.dependency in servers]
+    links = [link for link in service_map.links if link.service in clients]
+    links = [link for link in links if not servers.isdisjoint({link.dependency, *map(str, link.addresses)})]
     links = [link for link in links if not link.is_idle] or links
     client_nodes = {node for link in links for node in link.nodes}
     if (count := _target_count(experiment)) is not None and experiment.service_nodes is not None:

@@ -1,6 +1,6 @@
-"""A name server that gives one address for every name in the domain `test`. It needs only the standard library.
+"""A name server that gives the same addresses for every name in the domain `test`. It needs only the standard library.
 
-Usage: name_server.py LISTEN_ADDRESS ADDRESS TTL_SECONDS
+Usage: name_server.py LISTEN_ADDRESS ADDRESS[,ADDRESS...] TTL_SECONDS
 """
 
 import ipaddress
@@ -17,16 +17,17 @@ _TYPE_BY_IP_VERSION = {4: 1, 6: 28}
 
 def respond(query: bytes, address: str, ttl_seconds: int) -> bytes:
     """Return the response to a query."""
-    parsed = ipaddress.ip_address(address)
     name_end = query.index(0, _HEADER.size)
     question = query[_HEADER.size : name_end + 5]
-    record_type = _TYPE_BY_IP_VERSION[parsed.version]
     if not query[:name_end].endswith(b"\4test"):
         return _HEADER.pack(query[:2], _RESPONSE_FLAGS | _NO_SUCH_NAME, 1, 0, 0, 0) + question
-    if int.from_bytes(question[-4:-2]) != record_type:
-        return _HEADER.pack(query[:2], _RESPONSE_FLAGS, 1, 0, 0, 0) + question
-    record = struct.pack("!HHHIH", _QUESTION_NAME_POINTER, record_type, 1, ttl_seconds, len(parsed.packed))
-    return _HEADER.pack(query[:2], _RESPONSE_FLAGS, 1, 1, 0, 0) + question + record + parsed.packed
+    record_type = int.from_bytes(question[-4:-2])
+    records = [
+        struct.pack("!HHHIH", _QUESTION_NAME_POINTER, record_type, 1, ttl_seconds, len(parsed.packed)) + parsed.packed
+        for parsed in map(ipaddress.ip_address, address.split(","))
+        if _TYPE_BY_IP_VERSION[parsed.version] == record_type
+    ]
+    return _HEADER.pack(query[:2], _RESPONSE_FLAGS, 1, len(records), 0, 0) + question + b"".join(records)
 
 
 def serve(server: socket.socket, address: str, ttl_seconds: int) -> None:

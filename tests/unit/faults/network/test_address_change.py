@@ -7,9 +7,9 @@ import pytest
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.network.moved_addresses import MOVED_NETWORKS, moved_address
 from raftchaos.faults.catalog.address_change import AddressChangeParameters
+from raftchaos.faults.discovery.service_dns import Answer, ResolverSettings, parse_resolver_settings
 from raftchaos.faults.netstack.dns_messages import AddressRecord, decode_response, encode_query
 from raftchaos.faults.network.address_change import plan_moves
-from raftchaos.faults.network.service_dns import Answer, ResolverSettings, parse_resolver_settings
 from tests.support.host.name_server import respond
 
 PARAMETERS = AddressChangeParameters(service="shop", dependency="db", name="db.test")

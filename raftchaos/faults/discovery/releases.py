@@ -1,0 +1,238 @@
+"""Tell which release of a service runs, by a digest that is the same on every node and after every restart.
+
+A container is known by its image. A process of the host is known by its executable and, if that is an interpreter, by
+the names and sizes of the application's code files. Times, inodes and absolute paths differ from node to node, and
+contents, arguments and variables may be secret, so none of them counts. All functions that take a process block.
+"""
+
+import contextlib
+import hashlib
+import itertools
+import os
+import re
+import stat
+import struct
+import time
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
+from typing import Final
+
+from raftchaos.faults.discovery.deadline import map_within
+from raftchaos.faults.discovery.naming import find_entry_point, interpreter_of
+from raftchaos.faults.machine.procfs import ProcessStatus, read_command_line, read_process
+from raftchaos.faults.results.inventory import LocalService
+
+_DIGEST_BYTES: Final = 6
+_TIMEOUT_SECONDS: Final = 1.5
+_LAUNCHERS: Final = re.compile(
+    r"(ba|da|a|z)?sh|tini|dumb-init|catatonit|sudo|su|runuser|timeout|flock|uv|npm( .*)?|yarn|pnpm|sleep|tee|logger"
+)
+"""The names of processes that only start, or accompany, the real program."""
+_MIN_CHILD_SECONDS: Final = 3.0
+"""A younger child of a launcher that does not listen may be just one command of a script."""
+_NODE_SUFFIXES: Final = (".js", ".mjs", ".cjs", ".ts", "package.json", "package-lock.json", "yarn.lock", "-lock.yaml")
+_CODE_SUFFIXES: Final = {
+    "python": (".py",),
+    "pypy": (".py",),
+    "node": _NODE_SUFFIXES,
+    "nodejs": _NODE_SUFFIXES,
+    "bun": _NODE_SUFFIXES,
+    "ruby": (".rb", ".ru", "Gemfile.lock"),
+    "php": (".php", "composer.lock"),
+    "perl": (".pl", ".pm"),
+    "java": (".jar", ".war", ".class"),
+}
+_OTHER_FOLDERS: Final = re.compile(
+    r"\..*|__pycache__|node_modules|vendor|venv|site-packages|cache|tmp|temp|var|run|logs?|data|storage|uploads|media"
+)
+"""Folders with libraries, or into which a service may write, even generated code. A Python package is never one."""
+_SHARED_FOLDERS: Final = re.compile(
+    r"/[^/]*|/home/[^/]+|/usr/(local|lib|share)|/var/(lib|tmp|www)|(/usr(/local)?)/s?bin"
+)
+"""Folders whose contents belong to many programs. /app and the like are the exception."""
+_APPLICATION_FOLDERS: Final = frozenset({"/app", "/code", "/src"})
+_CLASS_PATH_OPTIONS: Final = frozenset({"-jar", "-cp", "-classpath", "--class-path"})
+# These bound the work for one application. The levels nearest to its top are listed first.
+_MAX_FILES: Final = 2_000
+_MAX_FOLDERS: Final = 300
+_MAX_FOLDER_ENTRIES: Final = 2_000
+_MAX_CLASS_PATH_ENTRIES: Final = 300
+_MAX_PACKAGE_DEPTH: Final = 3
+
+# From elf(5), for 64 bits and little endian.
+_ELF_MAGIC: Final = b"\x7fELF\x02\x01"
+_ELF_HEADER: Final = struct.Struct("<32xQ14xHH")  # the offset, size and number of the program headers
+_PROGRAM_HEADER: Final = struct.Struct("<I4xQ16xQ")  # type, offset, size
+_PT_NOTE: Final = 4
+_ELF_START_BYTES: Final = 8192
+
+
+def digest(parts: Iterable[str]) -> str:
+    """Return a short digest of a set of texts."""
+    text = "\0".join(sorted(set(parts)))
+    return hashlib.blake2b(text.encode(errors="replace"), digest_size=_DIGEST_BYTES).hexdigest()
+
+
+def combine(releases: Iterable[str]) -> str | None:
+    """Return the release of a service from those of its instances, whatever their number and order."""
+    distinct = set(releases)
+    return digest(distinct) if len(distinct) > 1 else next(iter(distinct), None)
+
+
+def find_releases(
+    services: Iterable[LocalService], images: Mapping[str, Sequence[str]]
+) -> dict[LocalService, tuple[str, ...]]:
+    """Return the distinct releases of each service, as far as they could be found in time.
+
+    Args:
+        images: The IDs of the images of each pod and container, by its UID or ID.
+    """
+    releases = {}
+    of_host = []
+    for service in services:
+        if service.kind.is_containerized:
+            keys = [service.pod_uid] if service.pod_uid in images else service.container_ids
+            releases[service] = tuple(sorted({digest(images[key]) for key in keys if key and images.get(key)}))
+        else:
+            of_host.append(service)
+    found = map_within(_TIMEOUT_SECONDS, ReleaseReader().read_service, of_host)
+    return releases | {service: (release,) for service, release in found.items() if release is not None}
+
+
+class ReleaseReader:
+    """Reads the releases of the host's processes at one time. What several of them share is read once."""
+
+    def __init__(self) -> None:
+        self._executables: dict[tuple[int, int], str] = {}
+        self._trees: dict[tuple[int, int, tuple[str, ...]], str] = {}
+
+    def read_service(self, service: LocalService) -> str | None:
+        """Return the release of a service's main program, or None. Its workers and commands come and go."""
+        processes = sorted(filter(None, map(read_process, service.pids)), key=lambda each: (each.start_ticks, each.pid))
+        main = next((process for process in processes if not _LAUNCHERS.fullmatch(process.name)), None)
+        if main is None or (main is not processes[0] and not service.listeners and _is_young(main)):
+            return None
+        return self.read_process(main.pid)
+
+    def read_process(self, pid: int) -> str | None:
+        """Return the release of a process, or None if it has exited or may not be inspected."""
+        try:
+            parts = [self._describe_executable(f"/proc/{pid}/exe")]
+            executable = os.readlink(f"/proc/{pid}/exe").removesuffix(" (deleted)")
+            if interpreter := interpreter_of(executable):
+                parts += self._describe_application(pid, interpreter)
+            os.stat(f"/proc/{pid}/root")  # The files of a process that has just exited seem to be missing.
+        except OSError:
+            return None
+        return digest(parts)
+
+    def _describe_executable(self, path: str) -> str:
+        """Return the size and the notes, which hold the build ID. Two builds often have the same size."""
+        status = os.stat(path)
+        key = (status.st_dev, status.st_ino)
+        if key not in self._executables:
+            with open(path, "rb", buffering=0) as file:
+                self._executables[key] = f"{status.st_size} {_elf_notes(file.read(_ELF_START_BYTES)).hex()}"
+        return self._executables[key]
+
+    def _describe_application(self, pid: int, interpreter: str) -> Iterator[str]:
+        root = f"/proc/{pid}/root"
+        working_folder = PurePosixPath(os.readlink(f"/proc/{pid}/cwd"))
+        program, *arguments = read_command_line(pid) or ("",)
+        suffixes = _CODE_SUFFIXES[interpreter]
+        if interpreter == "java":
+            paths = [working_folder / entry.removesuffix("*") for entry in _class_path(arguments)]
+        else:
+            entry_point = find_entry_point(arguments)
+            paths = _source_paths(root, working_folder, entry_point, arguments)
+            for launcher in (program, entry_point or ""):
+                yield from _installed_packages(root, working_folder / launcher)
+        for path in paths:
+            normal_path = os.path.normpath(path)
+            try:
+                status = os.stat(root + normal_path)
+            except OSError:
+                continue
+            if stat.S_ISREG(status.st_mode):
+                yield f"{path.name} {status.st_size}"
+            elif normal_path in _APPLICATION_FOLDERS or not _SHARED_FOLDERS.fullmatch(normal_path):
+                key = (status.st_dev, status.st_ino, suffixes)
+                if key not in self._trees:
+                    self._trees[key] = digest(itertools.islice(_code_files(root + normal_path, suffixes), _MAX_FILES))
+                yield self._trees[key]
+
+
+def _is_young(process: ProcessStatus) -> bool:
+    started_at = process.start_ticks / os.sysconf("SC_CLK_TCK")
+    return time.clock_gettime(time.CLOCK_BOOTTIME) - started_at < _MIN_CHILD_SECONDS
+
+
+def _elf_notes(start: bytes) -> bytes:
+    """Return the note segments that lie within the first bytes of an executable."""
+    notes = b""
+    if start.startswith(_ELF_MAGIC):
+        with contextlib.suppress(struct.error, OverflowError):
+            table_offset, entry_size, count = _ELF_HEADER.unpack_from(start)
+            for index in range(min(count, _ELF_START_BYTES // _PROGRAM_HEADER.size)):
+                kind, offset, size = _PROGRAM_HEADER.unpack_from(start, table_offset + index * entry_size)
+                if kind == _PT_NOTE:
+                    notes += start[offset : offset + size]
+    return notes
+
+
+def _class_path(arguments: Sequence[str]) -> list[str]:
+    values = [value for option, value in itertools.pairwise(arguments) if option in _CLASS_PATH_OPTIONS]
+    return [entry for value in values for entry in value.split(":")][:_MAX_CLASS_PATH_ENTRIES]
+
+
+def _source_paths(
+    root: str, working_folder: PurePosixPath, entry_point: str | None, arguments: Sequence[str]
+) -> list[PurePosixPath]:
+    """Return the files and folders in which an interpreter finds the application."""
+    if entry_point is None:
+        return [working_folder]
+    if ("-m", entry_point) in itertools.pairwise(arguments):
+        package, _, _ = entry_point.partition(".")
+        return [working_folder, working_folder / package, working_folder / f"{package}.py"]
+    script = working_folder / entry_point
+    if not os.path.isfile(f"{root}{script}"):  # As in `node .`
+        return [working_folder, script]
+    if script.parent.name in ("bin", ".bin"):  # A server such as gunicorn loads the application.
+        return [working_folder, script]
+    folders = script.parents[:_MAX_PACKAGE_DEPTH]
+    return [script, next((top for top in folders if os.path.exists(f"{root}{top}/package.json")), script.parent)]
+
+
+def _installed_packages(root: str, launcher: PurePosixPath) -> Iterator[str]:
+    """Yield the names and versions of the packages in the virtual environment of a Python program, if it has one."""
+    environment = f"{root}{launcher.parent.parent}"
+    if launcher.parent.name == "bin" and os.path.exists(f"{environment}/pyvenv.cfg"):
+        for library in _list_folder(f"{environment}/lib"):
+            entries = _list_folder(f"{library.path}/site-packages")
+            yield from (entry.name for entry in entries if entry.name.endswith(".dist-info"))
+
+
+def _code_files(top: str, suffixes: tuple[str, ...]) -> Iterator[str]:
+    """Yield the relative path and the size of each code file below a folder, level by level and in a fixed order."""
+    folders = deque([top])
+    for _ in range(_MAX_FOLDERS):
+        if not folders:
+            return
+        for entry in _list_folder(folders.popleft()):
+            with contextlib.suppress(OSError):  # The entry has been deleted.
+                if entry.is_dir(follow_symlinks=False):
+                    if not _OTHER_FOLDERS.fullmatch(entry.name) or os.path.exists(f"{entry.path}/__init__.py"):
+                        folders.append(entry.path)
+                elif entry.name.endswith(suffixes):
+                    yield f"{entry.path.removeprefix(top)} {entry.stat(follow_symlinks=False).st_size}"
+
+
+def _list_folder(path: str) -> list[os.DirEntry[str]]:
+    """Return the sorted entries of a folder, or none if there are so many that they must be data."""
+    try:
+        with os.scandir(path) as scan:
+            entries = list(itertools.islice(scan, _MAX_FOLDER_ENTRIES + 1))
+    except OSError:
+        return []
+    return sorted(entries, key=lambda entry: entry.name) if len(entries) <= _MAX_FOLDER_ENTRIES else []
