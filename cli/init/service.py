@@ -5,12 +5,13 @@ import shlex
 from collections.abc import Sequence
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from raftchaos.cli.init.application import (
     ApplicationOptions,
     draft_notes,
     health_criteria,
     login_advice,
-    parse_requests,
     print_trials,
     read_application_input,
 )
@@ -25,6 +26,8 @@ from raftchaos.cli.init.earlier_options import (
 from raftchaos.cli.init.estimate import estimate_folder, estimate_lines
 from raftchaos.cli.init.files import has_terminal, print_notes, report_files
 from raftchaos.cli.init.prompts import prompt_consent
+from raftchaos.cli.init.settings import check_dependency_names, find_service, service_settings
+from raftchaos.cli.init.watch import WATCH_HINT, Watch, watch_seconds, watch_system
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.remembered_options import (
     Options,
@@ -34,12 +37,13 @@ from raftchaos.cli.remembered_options import (
     print_kept,
 )
 from raftchaos.cli.tasks.slow_nodes import print_pause
-from raftchaos.cli.views.output import escape, print_note, show, table
-from raftchaos.common.errors import RaftchaosError, Refused, UsageError
+from raftchaos.cli.views.output import escape, show, table
+from raftchaos.common.errors import NotFound, RaftchaosError, Refused, UsageError
 from raftchaos.common.schema.names import sanitize_name
 from raftchaos.common.system.files import read_text
 from raftchaos.common.text import format_names
-from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, DependencyKind, MappedService, ServiceMap
+from raftchaos.experiments.suite_plan import ServiceSettings, SuitePlan
+from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceMap
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.node.config import default_data_dir
 from raftchaos.onboarding.application import (
@@ -47,15 +51,13 @@ from raftchaos.onboarding.application import (
     application_text,
     draft_application,
     read_application_name,
-    while_reading,
 )
 from raftchaos.onboarding.credentials import write_secrets
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, HealthCriteria
-from raftchaos.onboarding.http_request import Json
 from raftchaos.onboarding.project_files import check_overwrite
 from raftchaos.probes.catalog.http_requests import SECRET_KEY
 from raftchaos.reports.fixes import AUDIT_EXAMPLE
-from raftchaos.suites.planning.audit_load import audit_load
+from raftchaos.suites.planning.comparison import current_links
 from raftchaos.suites.planning.dry_runs import try_experiments
 from raftchaos.suites.planning.experiment_files import (
     check_application_owner,
@@ -65,10 +67,10 @@ from raftchaos.suites.planning.experiment_files import (
     uses_application,
     write_experiments,
 )
-from raftchaos.suites.planning.instances import with_instance_parameters
+from raftchaos.suites.planning.instances import find_instance_parameters
 from raftchaos.suites.planning.left_out_events import LeftOut, left_out_events
-from raftchaos.suites.planning.planner import WATCH_HINT, ServiceOptions, find_service, plan_service
-from raftchaos.suites.planning.saved_options import SavedOptions
+from raftchaos.suites.planning.planner import plan_service
+from raftchaos.suites.planning.selection import Exclusions
 from raftchaos.suites.planning.service_experiments import PlannedExperiment, can_cut_off_instance, with_restart_opt_in
 from raftchaos.suites.planning.service_plan import READ_ONLY_FAULTS, ServicePlan
 from raftchaos.suites.report.matrix_text import EVENT_LABELS
@@ -112,19 +114,17 @@ def init_service(
         draft = draft_healthy_application(name, application, health_criteria(options))
         texts[application_file] = application_text(draft)
         spec = draft.document["spec"]
-    saved = saved_options(options, spec)
-    service_map = discover_services(peers, watch_seconds(options), [] if draft is None else [draft])
-    service = find_service(service_map, name)
-    print_notes(discovery_notes(service_map, service))
-    environments = read_environments(peers)
-    # A dependency in an earlier option may be idle this time, but one in a typed option must be known.
-    plan_service(service_map, name, _service_options(typed), environments)
-    plan = saved.plan(service_map, service, ServiceOptions(consents=consents_of(options)), environments)
+    settings = service_settings(name, options, spec)
+    watch = watch_system(peers, watch_seconds(options), [] if draft is None else [draft])
+    service = find_service(watch.service_map, name)
+    print_notes(discovery_notes(watch.service_map, service))
+    plan = _plan_all_links(replace(settings, name=service.name), typed, watch)
     text = read_text(application_file) if keeps_application else texts.get(application_file)
     if keeps_application:
         plan = plan._replace(instance_parameters=instance_parameters(folder, service.name))
     if draft is not None and SECRET_KEY not in str(text):
-        plan = asyncio.run(with_instance_parameters(plan, draft))
+        found = asyncio.run(find_instance_parameters(service, draft))
+        plan = plan._replace(instance_parameters=found or plan.instance_parameters)
     if texts:
         check_application_owner(application_file, service.name)
     check_overwrite(signed_files(folder, service.name), force)
@@ -138,13 +138,27 @@ def init_service(
     _show_result(plan, experiments, files, folder / "experiments", output)
 
 
+def _plan_all_links(settings: ServiceSettings, typed: Options, watch: Watch) -> ServicePlan:
+    """Return the plan for all current links of a service. Raises `NotFound` or `UsageError`."""
+    system = watch.system
+    service = system.services[settings.name]
+    dependencies = tuple(link.dependency for link in current_links(service, system, watch.time_ms))
+    # A dependency in an earlier option may be idle this time, but one in a typed option must be known.
+    check_dependency_names(service.name, typed, dependencies, system)
+    if not dependencies and not can_cut_off_instance(service):
+        raise NotFound(f"{service.name} called no other server over TCP, so there is nothing to test", hint=WATCH_HINT)
+    suite = SuitePlan()
+    settings = replace(settings, dependencies=dependencies)
+    return plan_service(settings, suite, system, watch.environments, Exclusions(suite, system))
+
+
 def _name_in_folder(folder: Path, name: str, typed: Options, peers: str) -> str:
     """Return a service's full name if the folder may know it by that. Its earlier options steer the main discovery."""
     sections = options_file(folder).sections()
     if name in sections or signed_files(folder, name) or not (sections or has_signed_files(folder)):
         return name
     seconds = max(watch_seconds(typed), *map(_stored_watch_seconds, sections.values()), 1)
-    matches = discover_services(peers, seconds, []).services_named(name)
+    matches = watch_system(peers, seconds, []).service_map.services_named(name)
     return matches[0].name if len(matches) == 1 else name
 
 
@@ -153,46 +167,10 @@ def _stored_watch_seconds(section: Options) -> int:
     return seconds if isinstance(seconds, int) else 0
 
 
-def watch_seconds(options: Options) -> int:
-    """Return how long a discovery lasts."""
-    return int(options.get("seconds", DEFAULT_WATCH_SECONDS))
-
-
-def consents_of(options: Options) -> frozenset[Consent]:
-    """Return the consents among the options of a run."""
-    return frozenset(map(Consent, options.get("allow", ())))
-
-
-def _service_options(options: Options) -> ServiceOptions:
-    return ServiceOptions(
-        optional=options.get("optional", ()),
-        http=options.get("http", ()),
-        restart_commands=options.get("restart-command", ()),
-        host_names=options.get("dns-name", ()),
-    )
-
-
-def saved_options(options: Options, application_spec: Json | None) -> SavedOptions:
-    """Return a service's options in the form that the planner takes. Raises `UsageError` for an invalid audit."""
-    audits = options.get("audit")
-    return SavedOptions(
-        pages=application_spec is not None,
-        audit=parse_audit(audits[-1][0], audits[-1][1], application_spec) if audits else None,
-        objectives=tuple(options.get("steady-state", ())),
-        optional=tuple(options.get("optional", ())),
-        http=tuple(options.get("http", ())),
-        restart_commands=dict(options.get("restart-command", ())),
-        dns_names=dict(options.get("dns-name", ())),
-        outage_seconds=options.get("outage-seconds"),
-    )
-
-
 def save_with_consents(folder: Path, plan: ServicePlan, recalled: Recalled) -> None:
     """Store the options of a service whose experiments were written, and name the consents that those have lost."""
-    consents = {consent.value for consent in plan.consents}
-    if plan.is_addition:  # The other experiments are as they were.
-        consents.update(recalled.earlier_consents.get("allow", ()))
-    recalled = recalled._replace(options={**recalled.options, "allow": sorted(consents)})
+    consents = sorted(consent.value for consent in plan.consents)
+    recalled = recalled._replace(options={**recalled.options, "allow": consents})
     save_options(folder, plan.service.name, recalled.options)
     print_ended_consents(recalled, f"{plan.service.name} has lost the experiments and steps that need")
 
@@ -243,30 +221,6 @@ def draft_healthy_application(name: str, options: ApplicationOptions, criteria: 
                 hint="correct --url, name the expected status with --status, or remove earlier ones with --forget url",
             )
     return draft
-
-
-def parse_audit(write_text: str, read_url: str, application_spec: Json | None) -> Json:
-    """Return the load for the two values of --audit. Raises `UsageError`."""
-    try:
-        (write,) = parse_requests([write_text])
-    except UsageError:
-        raise UsageError(
-            "the first value of --audit is not of the form '[METHOD ]URL[ BODY]', or contains a user name",
-            hint=f"for example: {AUDIT_EXAMPLE}",
-        ) from None
-    return audit_load(write, read_url, application_spec)
-
-
-def discover_services(peers: str, seconds: int, drafts: Sequence[ApplicationDraft]) -> ServiceMap:
-    """Return the map of the running services, and tell the user how long that takes."""
-    print_note(f"Watching the connections of all nodes for {seconds} s.")
-    return call_peer(peers, lambda client: while_reading(drafts, client.discover(seconds=seconds)))
-
-
-def read_environments(peers: str) -> dict[str, str]:
-    """Return the environment of each node that is restricted to one."""
-    nodes = call_peer(peers, lambda client: client.nodes())
-    return {node.name: node.environment for node in nodes if node.environment}
 
 
 def accepted_experiments(plan: ServicePlan, application: str | None, peers: str) -> list[PlannedExperiment]:
@@ -418,11 +372,6 @@ def restart_and_address_notes(plan: ServicePlan) -> list[str]:
             f'no "DNS fails", because {service} was not seen to look up a name during the watch, which --dns-name '
             "does not replace. If it repeats its lookups, add --force, and --seconds with more than the name's TTL"
         )
-    if names_with(LeftOut.DNS_BESIDE_OTHER_LINKS):
-        notes.append(
-            f'no new "DNS fails", because it would also reach the links of {service} that are excluded or have '
-            "experiments already. To get it, exclude none of them, and add --force"
-        )
     allow = f"--allow {Consent.RESTART_SERVICE}"
     start_obstacles = {
         LeftOut.START_WITHOUT_CONSENT: f"that restarts {service}. To accept this, add --force {allow}",
@@ -433,7 +382,7 @@ def restart_and_address_notes(plan: ServicePlan) -> list[str]:
         LeftOut.START_IN_CONTAINER: "a new container gets a new network, which would lack the fault",
     }
     notes += [f"no start during an outage, because {text}" for key, text in start_obstacles.items() if names_with(key)]
-    if not (plan.is_addition or can_cut_off_instance(plan.service)):
+    if not can_cut_off_instance(plan.service):
         notes.append(
             f'no "one instance", because {service} has no other that could take over. If it gets one, add --force'
         )

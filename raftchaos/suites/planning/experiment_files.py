@@ -15,13 +15,11 @@ from raftchaos.common.schema.yaml_loader import read_yaml
 from raftchaos.common.schema.yaml_writer import as_yaml
 from raftchaos.common.system.generated_files import backup_path
 from raftchaos.experiments.cells import DEPENDENCY_ANNOTATION, SERVICE_ANNOTATION
-from raftchaos.experiments.suites import SystemPart
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.onboarding.http_request import Json
 from raftchaos.onboarding.project_files import WrittenFiles, check_overwrite, project_files, write_files
 from raftchaos.suites.planning.dependency_events import IDLE_LINK_EVENTS
-from raftchaos.suites.planning.known_parts import folder_name, forget_parts
 from raftchaos.suites.planning.service_experiments import PlannedExperiment
 
 _SIGNATURE_PREFIX: Final = "# Written by `raftchaos init --service "
@@ -49,7 +47,6 @@ def write_experiments(
         Conflict: Files would be replaced without `force`.
     """
     earlier_files = signed_files(folder, service)
-    earlier_dependencies = tested_dependencies(folder, service)
     if earlier_files:
         experiments = _without_new_events_of_deleted_links(folder, service, experiments)
     texts = dict(other_texts)
@@ -63,22 +60,7 @@ def write_experiments(
         # It may hold a consent that the user has withdrawn, or edits for a dependency that was idle this time.
         backups[file] = set_aside(file)
         project_files(folder).forget(file)
-    # A link whose files were set aside would otherwise look as if the user had deleted them.
-    lost_links = [SystemPart(service, name) for name in earlier_dependencies - tested_dependencies(folder, service)]
-    own_folder = folder.resolve()
-    forget_parts(own_folder.parent if own_folder.name == folder_name(service) else own_folder, lost_links)
     return files._replace(backups=backups)
-
-
-def add_experiments(folder: Path, service: str, experiments: Sequence[PlannedExperiment]) -> WrittenFiles:
-    """Write further experiments of a service. No file that exists is changed, and none that was deleted comes back."""
-    generated = project_files(folder)
-    written = []
-    for experiment in _without_new_events_of_deleted_links(folder, service, experiments):
-        file = folder / "experiments" / experiment.file_name
-        if not file.exists() and generated.write(file, _experiment_text(service, experiment, None), may_restore=False):
-            written.append(file)
-    return WrittenFiles(written, generated.kept)
 
 
 def _without_new_events_of_deleted_links(
