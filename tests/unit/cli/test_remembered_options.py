@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from raftchaos.cli.commands import dashboards, init
 from raftchaos.cli.init import all_services, service
+from raftchaos.cli.init.watch import Watch
 from raftchaos.cli.passwords import PASSWORD_VARIABLE
 from raftchaos.cli.remembered_options import NotKept, RememberingCommand, Setting, option_name
 from raftchaos.cluster.state_machine.commands import TrustAuthority
@@ -30,7 +31,7 @@ from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.service_plan import ServicePlan
 from tests.support.cli import AsyncCliRunner, CliResult
 from tests.support.fakes.fake_peer import ServedPeers
-from tests.support.service_maps import map_of_links
+from tests.support.service_maps import map_of_links, watch_of
 from tests.support.services.order_service import API_TOKEN, PASSWORD, USER, order_service
 
 COMMANDS: Final = {"init": init.command, "export": dashboards.export_command}
@@ -127,9 +128,9 @@ class Project:
         (file,) = Path("chaos").rglob(f"*-shop-db-{name}.yaml")
         return file.read_text()
 
-    def discover(self, _peers: str, seconds: int, _drafts: object) -> ServiceMap:
+    def discover(self, _peers: str, seconds: int, _drafts: object) -> Watch:
         self.watched_seconds = seconds
-        return self.service_map
+        return watch_of(self.service_map)
 
 
 @pytest.fixture
@@ -146,10 +147,9 @@ def project(raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(init, "plan_from_arguments", stop_before_scan)
     with order_service() as server:
         project = Project(raftchaos, server.url)
+        monkeypatch.setattr(service, "accepted_experiments", lambda plan, *_: list(plan_experiments(plan)))
         for command in (all_services, service):
-            monkeypatch.setattr(command, "read_environments", lambda _: {})
-            monkeypatch.setattr(command, "accepted_experiments", lambda plan, *_: list(plan_experiments(plan)))
-            monkeypatch.setattr(command, "discover_services", project.discover)
+            monkeypatch.setattr(command, "watch_system", project.discover)
         yield project
 
 
