@@ -49,6 +49,7 @@ from raftchaos.client.suites import SuiteCalls
 from raftchaos.client.tasks import TaskCalls
 from raftchaos.client.temporary_proxies import TemporaryProxies
 from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS, PREFIX, ApiRequest, RelayedResponse, Transport
+from raftchaos.cluster.state_machine.backup import MAX_BACKUP_BYTES
 from raftchaos.common import limits
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.faults.results.observed_faults import ObservedFault
@@ -58,7 +59,7 @@ HALT_GRACE_SECONDS = 1.0
 """The time that `Client.halt` waits for the remaining peers after the first peer has responded."""
 RECENT_RESPONSE_SECONDS = 1.0
 """A peer that responded within this time is assumed to be still responsive."""
-BACKUP_TIMEOUT_SECONDS = 30.0
+BACKUP_TIMEOUT_SECONDS = 120.0
 """The timeout for downloading a backup. It is long enough to transfer a few megabytes over a slow link."""
 MEMBERSHIP_TIMEOUT_SECONDS = limits.MEMBERSHIP_TIMEOUT + ATTEMPT_TIMEOUT_SECONDS
 """The timeout for requests that change the cluster's membership. It exceeds the peer's own limit for such a change."""
@@ -205,7 +206,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, SuiteCalls, 
             strong: Whether to read linearizably, which raises NoQuorum if there is no leader.
         """
         query = {"consistency": "strong"} if strong else {"atLeast": str(self._transport.highest_seen_index)}
-        request = ApiRequest("GET", f"{PREFIX}/backup", query, raw=True)
+        request = ApiRequest("GET", f"{PREFIX}/backup", query, raw=True, max_bytes=MAX_BACKUP_BYTES)
         data: bytes = await self._transport.call(
             request, attempt_timeout=BACKUP_TIMEOUT_SECONDS, timeout=BACKUP_TIMEOUT_SECONDS
         )

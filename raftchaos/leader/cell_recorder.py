@@ -8,7 +8,7 @@ import logging
 from collections.abc import Awaitable, Callable
 from typing import Final
 
-from raftchaos.cluster.state.cells import NOT_JUDGED
+from raftchaos.cluster.state.cells import NOT_JUDGED, awaiting_cell
 from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
 from raftchaos.cluster.state_machine.commands import RecordCellResult
 from raftchaos.common.errors import RaftchaosError
@@ -17,7 +17,7 @@ from raftchaos.experiments.cells import CellPosition
 from raftchaos.node.context import PeerContext
 from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.node.wakeups import watch_state
-from raftchaos.suites.judging.history import next_history, position_of
+from raftchaos.suites.judging.history import add_result, position_of
 from raftchaos.suites.judging.judge import judge_cell
 from raftchaos.suites.judging.judged_cell import JudgedCell, encode_cell, unjudged_tasks
 
@@ -68,11 +68,9 @@ class CellRecorder:
         summary = None if encoded_summary is None else decode_summary(encoded_summary)
         judged = None if summary is None else await self._try_to_judge(definition, summary)
         # Meanwhile, a later task may have become the latest of the cell.
-        cell = next(
-            (cell for cell in self._peer.state.cells.values() if cell.task == task and cell.awaits_result), None
-        )
-        now_ms = int(1000 * self._peer.clock.wall())
-        history = None if cell is None else next_history(cell, summary, judged.judgment if judged else None, now_ms)
+        history = None
+        if cell := awaiting_cell(self._peer.state.cells, task):
+            history, judged = add_result(cell, summary, judged, now_ms=int(1000 * self._peer.clock.wall()))
         encoded_cell = None if judged is None else encode_cell(judged)
         await self._peer.write(RecordCellResult(term, task, history, encoded_cell or NOT_JUDGED))
 

@@ -10,16 +10,16 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from raftchaos.common import limits
-from raftchaos.common.records.record import Count, Record
+from raftchaos.common.records.record import Count, Record, pack
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH, CellDefinition
 
-MAX_CELLS_BYTES: Final = 512 * 1024
-"""The maximum encoded size of all cells, which is enough for about a thousand. The oldest are dropped beyond it."""
+MAX_CELLS_BYTES: Final = 24 * 1024 * 1024
+"""The maximum encoded size of all cells. It holds 20,000 with long names, and the grounds of thousands of failures."""
 MAX_JUDGED_CELL_BYTES: Final = 3 * 1024
 """The maximum size of a judged cell. The `EntryResult` of a suite run has room for that, and for its own fields."""
-MAX_JUDGED_CELLS_BYTES: Final = 256 * 1024
-"""The maximum size of all judged cells, which is enough for some hundreds. A suite run keeps copies of its own."""
+MAX_JUDGED_CELLS_BYTES: Final = 2 * 1024 * 1024
+"""The maximum size of the judged cells of the finished tasks. A standing failure keeps its grounds in its own cell."""
 NOT_JUDGED: Final = b""
 """What is stored for a task that could not be judged, so that nobody waits for its cell."""
 MAX_PAST_FIGURES: Final = 5
@@ -64,7 +64,7 @@ class CellHistory(Record, frozen=True, array_like=True):
     conclusive: CellResult | None = None
     """The latest conclusive result."""
     previous: CellResult | None = None
-    """The conclusive result before that one."""
+    """The conclusive result before that one, without its release."""
     failing_since_ms: Count | None = None
     """The time of the first failure since the cell last passed, or None if it is not known to fail."""
     before_interruption: CellResult | None = None
@@ -81,6 +81,9 @@ class CellHistory(Record, frozen=True, array_like=True):
     """The figures of the results since then, all of which were worse. A single one is only a suspicion."""
     weaker_since_ms: Count | None = None
     """The time of the result that has confirmed that the cell is weaker, or None if it is not known to be."""
+    are_figures_of_failures: bool = False
+    grounds: Annotated[bytes, Meta(max_length=MAX_JUDGED_CELL_BYTES)] | None = None
+    """The encoded grounds of a standing failure. They are the first to go when the cells lack space."""
 
     @property
     def standing(self) -> CellResult | None:
@@ -99,7 +102,7 @@ class CellHistory(Record, frozen=True, array_like=True):
             self,
             latest=result,
             conclusive=result,
-            previous=self.conclusive,
+            previous=self.conclusive and replace(self.conclusive, release=None),
             failing_since_ms=failing_since_ms,
             before_interruption=None,
         )
@@ -110,7 +113,17 @@ CellKey = tuple[str, str, str, str, str | None, str]
 
 def cell_key(experiment: str, environment: str, namespace: str, definition: CellDefinition) -> CellKey:
     """Return the identity of a cell. Two experiments at one position have a cell each, since they may disagree."""
+    namespace = cell_namespace(namespace, definition)
     return experiment, environment, namespace, definition.service, definition.dependency, definition.fault
+
+
+def cell_namespace(namespace: str, definition: CellDefinition) -> str:
+    """Return what the namespace of an experiment's document adds to the identity of its cell.
+
+    It adds nothing if the service lies in it, so a Kubernetes resource and a file share the cell. Any other namespace
+    gets a cell of its own, so that its tenant cannot write the results of another's service.
+    """
+    return "" if definition.service.startswith(f"{namespace}/") else namespace
 
 
 class StoredCell(Record, frozen=True, array_like=True):
@@ -119,18 +132,31 @@ class StoredCell(Record, frozen=True, array_like=True):
     experiment: _Name
     environment: _Name
     namespace: _Name
+    """The result of `cell_namespace`."""
     definition: CellDefinition
     """The definition in the latest task. If no run has submitted that task, `run_started_ms` is the earlier one."""
     task: _TaskId
     """The latest task that has finished."""
     history: CellHistory = CellHistory()
+    size_bytes: Count | None = None
+    """The encoded size, so that no command has to encode all cells. None in a cell of a release before 0.6.0."""
+
+    def with_size(self) -> StoredCell:
+        """Return the cell with its present size."""
+        return replace(self, size_bytes=len(pack(replace(self, size_bytes=MAX_CELLS_BYTES))))
 
     @property
     def key(self) -> CellKey:
         """The identity of the cell."""
-        return cell_key(self.experiment, self.environment, self.namespace, self.definition)
+        cell = self.definition
+        return self.experiment, self.environment, self.namespace, cell.service, cell.dependency, cell.fault
 
     @property
     def awaits_result(self) -> bool:
         """Whether the leader has yet to add the latest task to the history."""
         return self.history.latest is None or self.history.latest.task != self.task
+
+
+def awaiting_cell(cells: dict[CellKey, StoredCell], task: str) -> StoredCell | None:
+    """Return the cell that awaits the result of a task, if any. It is among the last, where the search begins."""
+    return next((cell for cell in reversed(cells.values()) if cell.task == task and cell.awaits_result), None)

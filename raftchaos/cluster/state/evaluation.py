@@ -73,5 +73,7 @@ class Evaluation(Record, frozen=True, omit_defaults=True):
     """The likeliest reason for that finding, if the records suggest one. It shares the finding's space."""
     service_requests: RequestCounts = RequestCounts()
     """The plain HTTP requests to all instances that the probe of that finding has watched."""
+    service_wait_ms: Count | None = None
+    """The longest time for which one of those requests has waited, or None if none was seen."""
     damage: TaskDamage = ()
     """What the services of those probes still lacked at the end. A finished task's summary leaves it out."""

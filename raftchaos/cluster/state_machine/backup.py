@@ -5,7 +5,8 @@ from typing import Final
 from raftchaos.common.records import formats
 from raftchaos.common.records.record import Count, Record, pack, unpack
 
-MAX_SNAPSHOT_BYTES: Final = 11 * 1024 * 1024
+MAX_SNAPSHOT_BYTES: Final = 56 * 1024 * 1024
+"""Enough for ten suites of 2,000 cells with their runs. Without large suites, the state stays far smaller."""
 MAX_BACKUP_BYTES: Final = MAX_SNAPSHOT_BYTES + 4 * 1024
 """The maximum size of a backup: that of the largest snapshot, plus space for the other fields."""
 

@@ -18,7 +18,7 @@ MAX_RAFT_FRAME_BYTES: Final = 4 * 1024 * 1024
 KEEPALIVE: Final = wire.frame(b"")
 _KEEPALIVE_REQUEST_BODY: Final = b"?"
 KEEPALIVE_REQUEST: Final = wire.frame(_KEEPALIVE_REQUEST_BODY)
-MAX_UNSENT_BYTES: Final = 4 * MAX_RAFT_FRAME_BYTES
+MAX_UNSENT_BYTES: Final = 16 * MAX_RAFT_FRAME_BYTES
 """A connection is closed if more bytes than this are waiting to be sent.
 
 The limit must exceed the size of a Raft snapshot, so that sending one does not close the connection.

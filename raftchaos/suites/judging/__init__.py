@@ -27,6 +27,7 @@ conditions that the service broke. The label names the worst harm, so the first 
 - `judge` has the rules. Start reading here.
 - `evidence` reads the facts for them from the task's report.
 - `grounds` chooses the reasons and the cause that the cell keeps, which `raftchaos.suites.report.cell_text` words.
-- `judged_cell` is the result, and its stored form.
-- `history` adds the result to the earlier ones of its cell.
+- `judged_cell` is the result, and its stored form. `compact` is the form in which it is kept for good.
+- `history` adds the result to the earlier ones of its cell, and `weakening` compares its figures with theirs.
+- `standing` gives the result that a cell shows between runs.
 """

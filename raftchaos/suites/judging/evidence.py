@@ -4,8 +4,11 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.cells import StoredFigures
+from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.common.schema.reason import BaseReason
 from raftchaos.experiments.cells import (
+    CellFigures,
     CellOutcome,
     CellPosition,
     FaultKind,
@@ -22,6 +25,7 @@ from raftchaos.measurements.probe_failures import ProbeFailure, SequenceFailed, 
 from raftchaos.probes.catalog import probe_traits
 from raftchaos.probes.catalog.base import EvidenceSource, SampleKind
 from raftchaos.probes.spec.resolved import SourcePolicy
+from raftchaos.suites.judging.compact import shown_figures
 from raftchaos.verdicts.evaluation.active_intervals import merge_intervals
 from raftchaos.verdicts.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.verdicts.results.report import ProbeState, ReportedProbe, TaskReport
@@ -144,6 +148,23 @@ def count_requests(report: TaskReport) -> tuple[RequestCounts | None, bool]:
     if own_requests.total and (seen_requests is None or own_requests.bad > seen_requests.bad):
         return own_requests, True
     return seen_requests, False
+
+
+def measure_figures(summary: FinishedTask, report: TaskReport, requests: RequestCounts | None) -> CellFigures | None:
+    """Return what the faults have cost, or None if nothing was measured. `requests` are those of `count_requests`."""
+    waits_ms = [summary.evaluation.service_wait_ms]
+    for client in report.clients:
+        if client.request:  # Only percentiles are kept of the experiment's own requests, of which there are few.
+            exposed = (totals for period, totals in client.periods.items() if period != "before")
+            waits_ms += [round(totals.p99) for totals in exposed if totals.p99 is not None]
+    figures = StoredFigures(
+        longest_wait_ms=max((wait_ms for wait_ms in waits_ms if wait_ms is not None), default=None),
+        recovery_ms=summary.evaluation.time_to_recovery_ms,
+    )
+    if requests is not None:
+        counted_ms = max(summary.ended_ms - _first_fault_ms(report), 0)
+        figures = replace(figures, failed_requests=requests.failed, requests=requests.total, counted_ms=counted_ms)
+    return None if figures == StoredFigures() else shown_figures(figures)
 
 
 def nodes_of_service(report: TaskReport) -> tuple[str, ...]:

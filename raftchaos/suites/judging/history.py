@@ -1,5 +1,7 @@
 """The history of a cell: how a task's result enters it, and how its stored texts are read back."""
 
+from typing import NamedTuple
+
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.cells import CellHistory, CellResult, StoredCell
@@ -15,25 +17,58 @@ from raftchaos.experiments.cells import (
 )
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.suites.judging.compact import encode_standing_judgment
+from raftchaos.suites.judging.judged_cell import JudgedCell, encode_grounds
+from raftchaos.suites.judging.weakening import compare_figures
 
 
-def next_history(
-    cell: StoredCell, summary: FinishedTask | None, judgment: CellJudgment | None, now_ms: int
-) -> CellHistory:
-    """Return a cell's history with its latest task. If that could not be judged, only a failure counts.
+class RecordedResult(NamedTuple):
+    """What the cluster stores for the latest task of a cell."""
+
+    history: CellHistory
+    judged: JudgedCell | None
+    """The judged cell, which now says whether its figures are worse than those in the history."""
+
+
+def add_result(
+    cell: StoredCell, summary: FinishedTask | None, judged: JudgedCell | None, now_ms: int
+) -> RecordedResult:
+    """Add a cell's latest task to its history. If that could not be judged, only a failure counts.
 
     Args:
         summary: The task, or None if it has left the cluster's history.
     """
-    if judgment is None:
-        is_conclusive = summary is not None and summary.verdict is Verdict.FAILED
-        verdict = Verdict.FAILED if is_conclusive else Verdict.INCONCLUSIVE
+    result = _result_of(cell, summary, judged.judgment if judged else None, now_ms)
+    history = cell.history
+    if judged is None:
+        is_conclusive = result.verdict is Verdict.FAILED
     else:
-        is_conclusive = judgment.is_conclusive
+        is_conclusive = judged.judgment.is_conclusive
+        history, weakening = compare_figures(history, judged.judgment, cell.definition.source_digest, result.ended_ms)
+        judged = replace(judged, judgment=replace(judged.judgment, weakening=weakening))
+    history = history.after(result, is_conclusive=is_conclusive)
+    if history.standing is result:
+        is_failure = is_conclusive and result.verdict is Verdict.FAILED
+        history = replace(
+            history,
+            judgment=None if judged is None else encode_standing_judgment(judged.judgment),
+            grounds=encode_grounds(judged.grounds) if is_failure and judged and judged.grounds else None,
+        )
+    if is_conclusive and summary is not None:
+        history = replace(history, duration_ms=_duration_ms(summary))
+    return RecordedResult(history, judged)
+
+
+def _result_of(
+    cell: StoredCell, summary: FinishedTask | None, judgment: CellJudgment | None, now_ms: int
+) -> CellResult:
+    if judgment is None:
+        has_shown_something = summary is not None and summary.verdict is Verdict.FAILED
+        verdict = Verdict.FAILED if has_shown_something else Verdict.INCONCLUSIVE
+    else:
+        has_shown_something = judgment.is_conclusive or judgment.broken_service is not None
         verdict = judgment.verdict or Verdict.INCONCLUSIVE
     was_stopped = summary is not None and summary.status in (TaskStatus.CANCELLED, TaskStatus.HALTED)
-    has_shown_something = is_conclusive or (judgment is not None and judgment.broken_service is not None)
-    result = CellResult(
+    return CellResult(
         task=cell.task,
         ended_ms=now_ms if summary is None else summary.ended_ms,
         verdict=verdict,
@@ -41,12 +76,6 @@ def next_history(
         release=cell.definition.release,
         was_interrupted=was_stopped and not has_shown_something,
     )
-    history = cell.history.after(result, is_conclusive=is_conclusive)
-    if history.standing is result:
-        history = replace(history, judgment=None if judgment is None else encode_standing_judgment(judgment))
-    if is_conclusive and summary is not None:
-        history = replace(history, duration_ms=_duration_ms(summary))
-    return history
 
 
 def _duration_ms(summary: FinishedTask) -> int:

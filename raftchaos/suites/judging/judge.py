@@ -94,6 +94,7 @@ def judge_cell(position: CellPosition, summary: FinishedTask, report: TaskReport
         observed_harm=_OBSERVED_HARMS.get(observed.cause) if observed and observed.is_failure else None,
         has_unchecked_work=evidence.has_unchecked_work(position, report, outcome),
         outage_seconds=evidence.outage_seconds(position, report),
+        figures=evidence.measure_figures(summary, report, requests),
     )
     return JudgedCell(judgment, gather_grounds(summary, report, outcome, is_link_idle=is_link_idle))
 

@@ -80,6 +80,20 @@ def _ever_shorter(cell: JudgedCell) -> Iterator[JudgedCell]:
     yield replace(without_cause, judgment=judgment)
 
 
+def encode_grounds(grounds: Grounds) -> bytes | None:
+    """Return the grounds of a failure as its cell keeps them, or None if they are too large."""
+    encodings = map(pack, (grounds, replace(grounds, cause=None)))
+    return next((encoded for encoded in encodings if len(encoded) <= MAX_JUDGED_CELL_BYTES), None)
+
+
+def decode_grounds(encoded: bytes | None) -> Grounds | None:
+    """Return the grounds that a cell has kept, or None if it has none or only a later release understands them."""
+    try:
+        return None if encoded is None else unpack(encoded, Grounds)
+    except ValueError:
+        return None
+
+
 def without_grounds(encoded: bytes) -> bytes:
     """Return a stored cell in a compact form without its grounds, which `decode_cell` reads.
 

@@ -7,13 +7,13 @@ ran to its end does replace a pass, because it may be the first sign of a proble
 
 from contextlib import suppress
 
-from raftchaos.cluster.state.cells import MAX_PAST_FIGURES, CellResult, StoredCell
+from raftchaos.cluster.state.cells import MAX_PAST_FIGURES, CellKey, CellResult, StoredCell
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import CellFigures, CellFinding, CellJudgment, CellOutcome, CellPosition
 from raftchaos.suites.judging.compact import decode_standing_judgment, shown_figures
 from raftchaos.suites.judging.history import position_of
-from raftchaos.suites.judging.judged_cell import JudgedCell, decode_cell
+from raftchaos.suites.judging.judged_cell import Grounds, JudgedCell, cell_of_task, decode_cell, decode_grounds
 
 
 def standing_result(stored: StoredCell) -> CellResult | None:
@@ -35,8 +35,22 @@ def standing_cell(state: ClusterState, stored: StoredCell) -> JudgedCell | None:
     if stored.history.judgment is not None:
         with suppress(ValueError):  # A later release has stored it.
             judgment = decode_standing_judgment(stored.history.judgment, position, stored.experiment, result.task)
-            return JudgedCell(judgment, grounds=None)
+            return JudgedCell(judgment, decode_grounds(stored.history.grounds))
+    # Before 0.6.0, only the suite run kept what had happened in a failure.
+    if result.verdict is Verdict.FAILED and (judged := cell_of_task(state, result.task)):
+        return judged
     return JudgedCell(_judgment_from_record(position, stored.experiment, result), grounds=None)
+
+
+def grounds_of_task(state: ClusterState, key: CellKey, task: str) -> Grounds | None:
+    """Return the grounds of a cell's task, if that is recent or the cell's standing failure. It needs no search."""
+    if task in state.judged_cells:
+        judged = decode_cell(state.judged_cells[task])
+        return None if judged is None else judged.grounds
+    stored = state.cells.get(key)
+    if stored is None or stored.history.standing is None or stored.history.standing.task != task:
+        return None
+    return decode_grounds(stored.history.grounds)
 
 
 def past_figures(stored: StoredCell) -> tuple[CellFigures, ...]:

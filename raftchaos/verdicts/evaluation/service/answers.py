@@ -289,6 +289,18 @@ def count_requests(seconds: Sequence[Second], baseline: Sequence[Second], baseli
     )
 
 
+def longest_wait_ms(seconds: Sequence[Second], baselines: Baselines) -> int | None:
+    """Return the longest time for which a request has waited, or None if there was none. Long polls are left out."""
+    waits_ms = []
+    for second in seconds:
+        for route in second.activity.routes:
+            usual = baselines.get(route.route, _NEW_ROUTE)
+            if usual.worked and not usual.may_wait:
+                # If packets are missing, the answer may be among them.
+                waits_ms.append(max(route.slowest_ms, 0 if second.activity.is_incomplete else route.oldest_pending_ms))
+    return max(waits_ms, default=None)
+
+
 def find_bad_answers(seconds: Sequence[Second], baselines: Baselines) -> Evidence | None:
     """Return the route with the most bad requests among those that were worse than before, or None.
 

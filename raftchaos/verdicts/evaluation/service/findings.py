@@ -46,8 +46,13 @@ def with_service_finding(
     finding = worst_finding(list(judgments))
     judgment = judgments[finding]
     damage = [instance_damage for series in all_series for instance_damage in series.damage()]
-    requests = _count_requests(task, next(series for series in all_series if series.probe.name == finding.probe))
-    evaluation = replace(evaluation, damage=tuple(damage[:MAX_DAMAGED_INSTANCES]), service_requests=requests)
+    worst_series = next(series for series in all_series if series.probe.name == finding.probe)
+    evaluation = replace(
+        evaluation,
+        damage=tuple(damage[:MAX_DAMAGED_INSTANCES]),
+        service_requests=_count_requests(task, worst_series),
+        service_wait_ms=_longest_wait_ms(task, worst_series),
+    )
     is_silent = finding.cause in _UNEXPLAINED_SILENCES or finding.result is ServiceResult.NOT_RECOVERED
     if is_silent and any(isinstance(defect, StoppedWork) for defect in judgment.damage):
         finding, evaluation = _with_waiting_jobs(finding, evaluation)
@@ -74,6 +79,12 @@ def with_later_exits(stored: ServiceFinding, latest: ServiceFinding | None) -> S
         return stored
     finding = worst_finding([stored, latest]) if latest.cause is ServiceCause.CRASHED else stored
     return replace(finding, restarts=max(stored.restarts, latest.restarts))
+
+
+def _longest_wait_ms(task: Task, series: ServiceSeries) -> int | None:
+    """Return the longest wait at any instance, including one that only an earlier leader has seen."""
+    waits_ms = (task.evaluation.service_wait_ms, *(judgment.longest_wait_ms for judgment in series.judgments()))
+    return max((wait_ms for wait_ms in waits_ms if wait_ms is not None), default=None)
 
 
 def _count_requests(task: Task, series: ServiceSeries) -> RequestCounts:

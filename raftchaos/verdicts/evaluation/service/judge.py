@@ -104,6 +104,8 @@ class Judgment(NamedTuple):
     requests: RequestCounts = RequestCounts()
     """The requests since the first fault. They decide nothing."""
     suspect: Suspect | None = None
+    longest_wait_ms: int | None = None
+    """The longest time for which one of the `requests` has waited."""
 
 
 def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expectations: Expectations) -> Judgment:
@@ -178,7 +180,15 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     requests = answers.count_requests(exposed, baseline.seconds, baseline.routes)
     suspect = suspect or _explain_missing_evidence(finding, seconds, exposed, steps, baseline)
     return Judgment(
-        finding, objection, recovery.well_since_ms, failure, failed_at_ms, recovery.damage, requests, suspect
+        finding=finding,
+        objection=objection,
+        well_since_ms=recovery.well_since_ms,
+        failure=failure,
+        failed_at_ms=failed_at_ms,
+        damage=recovery.damage,
+        requests=requests,
+        suspect=suspect,
+        longest_wait_ms=answers.longest_wait_ms(exposed, baseline.routes),
     )
 
 

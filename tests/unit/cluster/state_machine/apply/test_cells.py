@@ -1,17 +1,18 @@
 """Tests that the replicated state keeps the latest results of each cell of the result matrix."""
 
+import pytest
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.cells import (
-    MAX_CELLS_BYTES,
     MAX_JUDGED_CELL_BYTES,
-    MAX_JUDGED_CELLS_BYTES,
     CellHistory,
     CellResult,
     StoredCell,
+    cell_key,
 )
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
+from raftchaos.cluster.state_machine.apply import cells
 from raftchaos.cluster.state_machine.apply.cells import note_finished_task
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.common.records.record import pack
@@ -22,6 +23,7 @@ from tests.support.core.assertions import assert_refused
 from tests.support.core.state_machine_driver import StateMachineDriver, orchestration
 
 DOWN = CellDefinition("shop", "db", "down")
+SMALL_SPACE = 512 * 1024
 
 
 def run_task(driver: StateMachineDriver, task: str, definition: CellDefinition = DOWN) -> StoredCell:
@@ -88,10 +90,11 @@ def test_a_backup_keeps_the_cells_in_their_order() -> None:
     assert restored.state.judged_cells == {"t1": b"judged"}
 
 
-def test_the_oldest_judged_cells_make_room() -> None:
+def test_the_oldest_judged_cells_make_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cells, "MAX_JUDGED_CELLS_BYTES", SMALL_SPACE)
     driver = StateMachineDriver(1)
     largest = b"x" * MAX_JUDGED_CELL_BYTES
-    tasks = [f"t{number}" for number in range(MAX_JUDGED_CELLS_BYTES // MAX_JUDGED_CELL_BYTES + 1)]
+    tasks = [f"t{number}" for number in range(SMALL_SPACE // MAX_JUDGED_CELL_BYTES + 1)]
     for task in tasks:
         run_task(driver, task)
         history = CellHistory(CellResult(task, 1, Verdict.PASSED, "survived"))
@@ -100,7 +103,8 @@ def test_the_oldest_judged_cells_make_room() -> None:
     assert list(driver.state.judged_cells) == tasks[1:]
 
 
-def test_the_cells_that_ran_longest_ago_make_room() -> None:
+def test_the_cells_that_ran_longest_ago_make_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cells, "MAX_CELLS_BYTES", SMALL_SPACE)
     driver = StateMachineDriver(1)
     driver.accept("t", orchestration())
     task = driver.state.tasks["t"]
@@ -111,4 +115,25 @@ def test_the_cells_that_ran_longest_ago_make_room() -> None:
         note_finished_task(transaction, replace(task, orchestration=experiment))
     names = {cell.experiment for cell in transaction.cells.values()}
     assert {"0", "1", "199"} & names == {"0", "199"}
-    assert sum(len(pack(cell)) for cell in transaction.cells.values()) <= MAX_CELLS_BYTES
+    assert sum(len(pack(cell)) for cell in transaction.cells.values()) <= SMALL_SPACE
+
+
+def test_the_grounds_of_old_failures_go_before_any_cell(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cells, "MAX_CELLS_BYTES", 3_000)
+    driver = StateMachineDriver(1)
+    for task in ("t1", "t2", "t3", "t4"):
+        run_task(driver, task, replace(DOWN, service=task))
+        history = CellHistory(CellResult(task, 1, Verdict.FAILED, "didNotRecover"), grounds=b"x" * 1_000)
+        driver.must(c.RecordCellResult(driver.state.term, task, history))
+    assert [cell.history.grounds is not None for cell in driver.state.cells.values()] == [False, False, True, True]
+
+
+def test_a_resource_shares_the_cell_of_a_file_only_for_a_service_in_its_namespace() -> None:
+    driver = StateMachineDriver(1)
+    cart = replace(DOWN, service="shop/cart")
+    for task, namespace in (("file", ""), ("own", "shop"), ("neighbor", "sho"), ("stranger", "mail")):
+        driver.accept(task, orchestration(name="cart", cell=cart, namespace=namespace))
+        driver.finish(task)
+    assert [cell.task for cell in driver.state.cells.values()] == ["own", "neighbor", "stranger"]
+    for namespace in ("", "shop"):
+        assert driver.state.cells[cell_key("cart", "", namespace, cart)].task == "own"
