@@ -1,7 +1,7 @@
 """Carries out suite runs: it applies the rules of `raftchaos.suites.runs`, and proposes what they decide.
 
 All that a run has done is in the replicated state, so a new leader continues it. The runner itself remembers only how
-often it has found a node busy, and a new leader merely begins to count again.
+often it has found a node busy, and when it has last watched the system. A new leader merely begins to count again.
 """
 
 import asyncio
@@ -17,6 +17,7 @@ from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.secrets import concealer_of
 from raftchaos.cluster.state.suite_runs import Attempt, Comparison, SuiteEntry, SuiteRun
 from raftchaos.cluster.state_machine import commands
+from raftchaos.common import limits
 from raftchaos.common.errors import (
     ApiServerFailed,
     Busy,
@@ -26,6 +27,7 @@ from raftchaos.common.errors import (
     RaftchaosError,
     Refused,
 )
+from raftchaos.common.text import shorten_message
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.suites import ResolvedSuite
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, ServiceMap
@@ -33,13 +35,18 @@ from raftchaos.leader.schedule_warnings import MAX_WAIT_SECONDS, ClusterWarnings
 from raftchaos.leader.target_lookup import TargetResolver, look_up_targets
 from raftchaos.node.context import PeerContext
 from raftchaos.node.wakeups import wait_for_event, watch_state
+from raftchaos.suites.planning.discovery_memory import memory_commands
+from raftchaos.suites.planning.suite_cells import SuiteCell, resolve_cell, without_consents
 from raftchaos.suites.runs import start
 from raftchaos.suites.runs.comparison import compare_with_system, needs_service_map
-from raftchaos.suites.runs.next_step import Begin, next_step
+from raftchaos.suites.runs.entries import cells_of_suite, with_all_entries
+from raftchaos.suites.runs.next_step import Begin, Start, next_step
 
 _POLL_SECONDS: Final = 1.0
 """The interval at which a run is checked for what only time changes: its window, its lease and its pauses."""
 _WARNING_PAUSE_SECONDS: Final = 5
+_WATCH_INTERVAL_MS: Final = 600_000
+"""How often a run with planned cells watches the system again, between two cells, to see new releases and links."""
 
 LOGGER = logging.getLogger(__name__)
 
@@ -48,9 +55,8 @@ LOGGER = logging.getLogger(__name__)
 class SuiteSupport:
     """What the runner needs from the other nodes, and from the code that writes experiments."""
 
-    compare: Callable[[ResolvedSuite], Awaitable[Comparison | None]]
-    """Watches the running system, and returns how it differs from a suite, or None if that is not known."""
-    estimate_seconds: Callable[[ResolvedOrchestration], float]
+    watch_services: Callable[[], Awaitable[ServiceMap]]
+    """Lets all nodes watch their connections, and returns the map."""
     restart_experiment: Callable[[ClusterState, SuiteRun, SuiteEntry], ResolvedOrchestration]
     """Returns the experiment that restarts the service which an entry has left broken."""
     resolve_pods: TargetResolver
@@ -76,6 +82,7 @@ class SuiteRunner:
         self._support = support
         self._acting = acting
         self._pause: _Pause | None = None
+        self._watched_ms = 0
         self._has_logged_bug = False
         self._wake = watch_state(
             peer,
@@ -114,7 +121,11 @@ class SuiteRunner:
         result = (await self._peer.propose(command)).result
         if isinstance(command, commands.StartSuiteTask) and result.get("cannotStart"):
             reason = concealer_of(command.orchestration, ()).conceal(result["error"])
-            await self._peer.propose(commands.RefuseSuiteTask(command.term, command.id, command.attempt, reason))
+            await self._peer.propose(
+                commands.RefuseSuiteTask(
+                    command.term, command.id, command.attempt, reason, command.entry, command.revision
+                )
+            )
 
     def _now_ms(self) -> int:
         return int(1000 * self._peer.clock.wall())
@@ -123,45 +134,74 @@ class SuiteRunner:
         """Return the command that advances a run, or None if the run has to wait."""
         match next_step(state, run, self._now_ms()):
             case Begin():
-                return await self._begin(state, run)
-            case Attempt() as attempt:
-                return await self._start(state, run, attempt)
+                return await self._begin(run)
+            case Start(attempt) if self._should_watch_again(run, attempt):
+                await self._watch()
+                return None
+            case Start(attempt, entry):
+                return await self._start(state, run, attempt, entry)
             case command:
                 return command
 
-    async def _begin(self, state: ClusterState, run: SuiteRun) -> commands.BeginSuiteRun:
-        assert run.suite is not None
+    def _should_watch_again(self, run: SuiteRun, attempt: Attempt) -> bool:
+        has_planned_cells = run.suite is not None and bool(run.suite.plan.services)
+        is_due = abs(self._now_ms() - self._watched_ms) >= _WATCH_INTERVAL_MS
+        return has_planned_cells and is_due and not attempt.is_restart
+
+    async def _watch(self) -> ServiceMap | None:
+        """Watch the running system, and store what is new. Return its map, or None if it could not be watched."""
         try:
-            comparison = await self._support.compare(run.suite)
+            service_map = await self._support.watch_services()
         except Exception:  # The cells are worth running without it, and the exit code says what is missing.
-            LOGGER.exception("could not compare the suite %s with the running system", run.name)
-            comparison = None
-        resumed = start.find_resumed_run(state, run) if run.options.resume else None
+            LOGGER.exception("could not watch the running system for a suite")
+            return None
+        finally:
+            self._watched_ms = self._now_ms()
+        for command in memory_commands(self._peer.state.seen_services, service_map, self._now_ms()):
+            await self._peer.write(command)
+        return service_map
+
+    async def _compare(self, suite: ResolvedSuite) -> Comparison | None:
+        """Return how the running system differs from a suite, or None if that is not known."""
+        if not needs_service_map(suite):
+            return Comparison()
+        service_map = await self._watch()
+        return service_map and compare_with_system(self._peer.state, service_map, suite, self._now_ms())
+
+    async def _begin(self, run: SuiteRun) -> commands.BeginSuiteRun:
+        assert run.suite is not None
+        term = self._peer.state.term
+        comparison = await self._compare(run.suite)
+        state = self._peer.state
+        whole_run = with_all_entries(state, run)
+        resumed = start.find_resumed_run(state, whole_run, self._now_ms()) if run.options.resume else None
+        kept = () if resumed is None else start.kept_results(state, whole_run, resumed, self._now_ms())
+        histories = {entry.experiment: entry.history for entry in whole_run.entries}
         return commands.BeginSuiteRun(
-            term=state.term,
+            term=term,
             id=run.id,
-            histories=start.entry_histories(state, run, run.suite, self._support.estimate_seconds),
+            histories=tuple(histories.get(entry.experiment, entry.history) for entry in run.entries),
             comparison=comparison,
             resumed_run=None if resumed is None else resumed.id,
-            kept=() if resumed is None else start.kept_results(state, run, resumed),
+            kept=kept,
+            revision=run.revision,
         )
 
-    async def _start(self, state: ClusterState, run: SuiteRun, attempt: Attempt) -> commands.LeaderCommand | None:
+    async def _start(
+        self, state: ClusterState, run: SuiteRun, attempt: Attempt, entry: SuiteEntry
+    ) -> commands.LeaderCommand | None:
         """Return the command that starts or refuses an attempt, or None if it has to wait."""
-        entry = run.entry(attempt.experiment)
         assert run.suite is not None
-        assert entry is not None
         task_id = attempt.task_id(run.id)
         pause = self._pause if self._pause is not None and self._pause.task == task_id else _Pause(task_id, 0, 0)
         if self._now_ms() < pause.until_ms:
             return None
-        stored = run.suite.experiment(attempt.experiment)
+        cell = cells_of_suite(state, run.suite)[attempt.experiment]
         try:
-            experiment = (
-                self._support.restart_experiment(state, run, entry) if attempt.is_restart else _in_run(stored, run)
-            )
-            experiment = await look_up_targets(experiment, state, self._now_ms(), self._support.resolve_pods)
-            await self._support.check_targets(task_id, experiment)
+            if attempt.is_restart:
+                experiment = await self._look_up(state, task_id, self._support.restart_experiment(state, run, entry))
+            else:
+                experiment = await self._plan(state, run, cell, task_id)
             # A restart is the cure for what may have caused a warning.
             if run.heeds_warnings and not attempt.is_restart and await self._waits_for_warning(run, experiment):
                 self._pause = pause._replace(until_ms=self._now_ms() + 1000 * _WARNING_PAUSE_SECONDS)
@@ -173,9 +213,33 @@ class SuiteRunner:
                 until_ms = self._now_ms() + 1000 * BUSY_PAUSES_SECONDS[pause.busy_count]
                 self._pause = _Pause(task_id, until_ms, pause.busy_count + 1)
                 return None
-            reason = concealer_of(stored, ()).conceal(error.message_with_remedy)
-            return commands.RefuseSuiteTask(state.term, run.id, attempt, reason)
-        return commands.StartSuiteTask(state.term, run.id, attempt, experiment)
+            reason = error.message_with_remedy
+            if isinstance(cell.source, ResolvedOrchestration):  # Only a handwritten experiment can have secrets.
+                reason = concealer_of(cell.source, ()).conceal(reason)
+            return commands.RefuseSuiteTask(state.term, run.id, attempt, reason, entry, run.revision)
+        return commands.StartSuiteTask(state.term, run.id, attempt, experiment, entry, run.revision)
+
+    async def _plan(self, state: ClusterState, run: SuiteRun, cell: SuiteCell, task_id: str) -> ResolvedOrchestration:
+        """Return the experiment of a cell. If the nodes refuse its steps that need a consent, the others stay."""
+        try:
+            return await self._look_up(state, task_id, _in_run(cell, run))
+        except Refused as refusal:
+            reduced = None if isinstance(refusal, NodeTooSlow | ApiServerFailed) else without_consents(cell)
+            if reduced is None:
+                raise
+            experiment = _in_run(reduced, run)
+            description = shorten_message(
+                f"{experiment.description} A step was left out: {refusal.message}", limits.MAX_REASON_LENGTH
+            )
+            return await self._look_up(state, task_id, replace(experiment, description=description))
+
+    async def _look_up(
+        self, state: ClusterState, task_id: str, experiment: ResolvedOrchestration
+    ) -> ResolvedOrchestration:
+        """Return an experiment with its targets, once those have agreed to run it."""
+        experiment = await look_up_targets(experiment, state, self._now_ms(), self._support.resolve_pods)
+        await self._support.check_targets(task_id, experiment)
+        return experiment
 
     async def _waits_for_warning(self, run: SuiteRun, experiment: ResolvedOrchestration) -> bool:
         """Return whether to wait for a warning that the run's previous task may have caused.
@@ -189,22 +253,20 @@ class SuiteRunner:
         return obstacle is not None
 
 
-def _in_run(experiment: ResolvedOrchestration, run: SuiteRun) -> ResolvedOrchestration:
-    """Return an experiment whose cell names its run, so that the nodes can reuse the baselines of the cell before."""
+def _in_run(cell: SuiteCell, run: SuiteRun) -> ResolvedOrchestration:
+    """Return a cell's experiment. It names its run, so that the nodes can reuse the baselines of the cell before."""
+    assert run.suite is not None
+    experiment = resolve_cell(run.suite, cell)
     if experiment.cell is None:
         return experiment
     return replace(experiment, cell=replace(experiment.cell, run_started_ms=run.submitted_ms))
 
 
-async def watch_and_compare(
-    read_map: Callable[[int], Awaitable[ServiceMap]], suite: ResolvedSuite, is_live: Callable[[str], bool]
-) -> Comparison | None:
-    """Let all nodes watch their connections, and return `compare_with_system`. Raises `Busy` if they never can."""
-    if not needs_service_map(suite):
-        return Comparison()
+async def watch_when_free(read_map: Callable[[int], Awaitable[ServiceMap]]) -> ServiceMap:
+    """Let all nodes watch their connections, and return the map. Raises `Busy` if they never can."""
     for pause_seconds in BUSY_PAUSES_SECONDS:
         try:
-            return compare_with_system(await read_map(DEFAULT_WATCH_SECONDS), suite, is_live)
+            return await read_map(DEFAULT_WATCH_SECONDS)
         except Busy:  # Users are watching with `discover` or `init`.
             await asyncio.sleep(pause_seconds)
-    return compare_with_system(await read_map(DEFAULT_WATCH_SECONDS), suite, is_live)
+    return await read_map(DEFAULT_WATCH_SECONDS)

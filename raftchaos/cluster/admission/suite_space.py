@@ -3,9 +3,16 @@
 from typing import Final
 
 from raftchaos.cluster.state.cluster_state import ClusterState
-from raftchaos.cluster.state.suite_runs import MAX_ATTEMPTS, MAX_COMPARISON_BYTES, MAX_RESULT_BYTES, SuiteRun
+from raftchaos.cluster.state.suite_runs import (
+    MAX_ATTEMPTS,
+    MAX_COMPARISON_BYTES,
+    MAX_NEW_ENTRY_BYTES,
+    MAX_RESULT_BYTES,
+    SuiteRun,
+)
 from raftchaos.common import limits
 from raftchaos.common.records.record import pack
+from raftchaos.experiments.suite_plan import SuitePlan
 from raftchaos.experiments.suites import SavedSuite
 
 MAX_RESTART_REFUSAL_BYTES: Final = 256
@@ -26,11 +33,19 @@ def max_saved_bytes(saved: SavedSuite) -> int:
     firing_count = 0 if saved.schedule is None else saved.schedule.history_limit
     experiment_bytes = sum(len(experiment.packed) for experiment in saved.suite.experiments)
     other_bytes = len(pack((saved.suite.description, saved.suite.known)))
+    if saved.suite.plan != SuitePlan():
+        other_bytes += len(pack((saved.suite.plan, saved.suite.impersonation)))
     return _OVERHEAD_BYTES + experiment_bytes + other_bytes + firing_count * _FIRING_BYTES
 
 
-def max_run_bytes(new_run: SuiteRun) -> int:
-    """Return the worst-case size of a run that has not begun, without that of its tasks."""
+def max_run_bytes(run: SuiteRun) -> int:
+    """Return the worst-case size of a run until its next attempt has a result, without the size of its task."""
+    size = _OVERHEAD_BYTES + len(pack(run)) + MAX_NEW_ENTRY_BYTES + _ENTRY_GROWTH_BYTES
+    return size if run.began_ms is not None else size + MAX_COMPARISON_BYTES + len(run.entries) * _HISTORY_BYTES
+
+
+def max_run_bytes_before_0_6(new_run: SuiteRun) -> int:
+    """Return what earlier releases have reserved for a new run: the worst case of all its entries."""
     return _OVERHEAD_BYTES + len(pack(new_run)) + MAX_COMPARISON_BYTES + len(new_run.entries) * _ENTRY_GROWTH_BYTES
 
 

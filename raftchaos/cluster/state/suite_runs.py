@@ -13,7 +13,7 @@ from raftchaos.cluster.state.cells import CellResult
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Record
 from raftchaos.experiments.cell_definition import CellDefinition
-from raftchaos.experiments.suite_plan import ServiceName
+from raftchaos.experiments.suite_plan import ServiceName, SuitePlan
 from raftchaos.experiments.suites import (
     MAX_SUITE_EXPERIMENTS,
     SUITE_LEASE_SECONDS,
@@ -35,6 +35,8 @@ MAX_ATTEMPTS: Final = 2
 """An experiment is tried once in its turn, and at most once more at the end."""
 MAX_RESULT_BYTES: Final = 4 * 1024
 """The maximum encoded size of an `EntryResult`."""
+MAX_NEW_ENTRY_BYTES: Final = 8 * 1024
+"""The maximum encoded size of a `SuiteEntry` before its first attempt."""
 MAX_COMPARISON_BYTES: Final = 32 * 1024
 """The maximum encoded size of a `Comparison`."""
 WINDOW_MARGIN_MS: Final = 10_000
@@ -67,7 +69,7 @@ class EntryResult(Record, frozen=True, omit_defaults=True):
     exit_code: Count
     """The exit code of a command that has waited for only this task."""
     judged_cell: bytes | None = None
-    """A copy of the task's entry in `ClusterState.judged_cells`, or None if it has none."""
+    """The task's entry in `ClusterState.judged_cells` without its grounds, or None if it has none."""
     is_conclusive: bool = False
     should_repeat: bool = False
     """Whether another attempt may well give a better result."""
@@ -75,6 +77,8 @@ class EntryResult(Record, frozen=True, omit_defaults=True):
     """The service or dependency that may have been broken at the end."""
     may_restart: bool = False
     """Whether a restart of `broken_service` is the remedy."""
+    may_be_weaker: bool = False
+    """Whether the figures are worse than usual, which a repetition must confirm."""
 
 
 class ServiceRestart(Record, frozen=True, omit_defaults=True):
@@ -88,12 +92,12 @@ class ServiceRestart(Record, frozen=True, omit_defaults=True):
 
 
 class EntryHistory(Record, frozen=True, omit_defaults=True):
-    """What the cluster knew of an experiment when a suite run began."""
+    """What the cluster knew of an experiment before a suite run attempted it."""
 
     expected_ms: Count = 0
     """The time that its task will probably take."""
     is_changed: bool = False
-    """Whether it is new, or was edited since it last ran."""
+    """Whether it was edited since it last ran, or its service has had a new release."""
     last_run_ms: Count | None = None
     """The time at which it last ran to its end, if that is known."""
     earlier: CellResult | None = None
@@ -115,6 +119,10 @@ class SuiteEntry(Record, frozen=True, omit_defaults=True):
     refusal: str | None = None
     """The reason why the latest attempt was refused, if it was."""
     restarts: tuple[ServiceRestart, ...] = ()
+    may_restart_service: bool = False
+    """Whether there is a consent to restart the service if the experiment leaves it broken."""
+    is_excluded: bool = False
+    """Whether the suite excludes the experiment, or no longer has it."""
 
     @property
     def restart(self) -> ServiceRestart | None:
@@ -165,12 +173,12 @@ class SuiteRun(Record, frozen=True, omit_defaults=True):
     """The name of the suite."""
     submitted_ms: Count
     suite: ResolvedSuite | None
-    """The suite as it was at the submission. It is None once the run has finished, which discards its secrets."""
+    """The suite as it was submitted or last saved. It is None once the run has finished, which discards its secrets."""
     entries: tuple[SuiteEntry, ...]
-    """One entry for each experiment of the suite, in the same order. An old finished run has lost them."""
+    """The handwritten experiments, and the planned cells that were attempted. An old finished run has lost them."""
     options: SuiteRunOptions = SuiteRunOptions()
     covers_system: bool = False
-    """Whether the suite has `known`, so that anything untested is a gap."""
+    """Whether the suite is meant to cover the system, so that anything untested is a gap."""
     is_scheduled: bool = False
     heeds_warnings: bool = False
     """Whether an experiment is held back by a warning about its targets, as those of schedules are."""
@@ -179,7 +187,7 @@ class SuiteRun(Record, frozen=True, omit_defaults=True):
     token_id: str = ""
     """The ID of the API token that `owner` used, if any. Tasks start only while it is valid."""
     reserved_bytes: Count = 0
-    """The maximum size of this record in a snapshot."""
+    """The maximum size of this record in a snapshot until the result of its next attempt has been stored."""
     window_ends_ms: Count | None = None
     renewed_ms: Count = 0
     """The time of the latest renewal of an attended run's lease."""
@@ -195,6 +203,15 @@ class SuiteRun(Record, frozen=True, omit_defaults=True):
     stop_reason: StopReason | None = None
     ended_ms: Count | None = None
     outcome: SuiteOutcome | None = None
+    revision: Count = 0
+    """How often a save has replaced `suite`. A command that was planned from an earlier revision is refused."""
+    plan: SuitePlan | None = None
+    """The plan of the suite once the run has finished, until a later run of the suite has."""
+
+    @property
+    def untested_count(self) -> int:
+        """The number of services and links that the comparison has found untested."""
+        return 0 if self.comparison is None else self.comparison.untested_count
 
     @property
     def status(self) -> SuiteRunStatus:

@@ -134,6 +134,7 @@ def _summarize_suite(suite: ResolvedSuite) -> dict[str, Any]:
     return {
         "name": suite.name,
         "experiments": len(suite.experiments),
+        "services": len(suite.plan.services or ()),
         "mayRestartServices": suite.may_restart_services,
         "sha256": hashlib.sha256(pack(suite)).hexdigest(),
     }

@@ -38,6 +38,7 @@ from raftchaos.cluster.state.suite_runs import (
     EntryHistory,
     EntryResult,
     KeptResult,
+    SuiteEntry,
     SuiteRunOptions,
 )
 from raftchaos.cluster.state.task_summary import FinishedTask
@@ -475,7 +476,10 @@ class FireSchedule(LeaderCommand, frozen=True):
 
 
 class SaveSuite(Command, frozen=True):
-    """Add a suite, or replace the one with the same name and keep its history."""
+    """Add a suite, or replace the one with the same name and keep its history and its suspension.
+
+    The unfinished runs of that name follow the change from their next attempt on.
+    """
 
     saved: SavedSuite
 
@@ -553,6 +557,7 @@ class BeginSuiteRun(LeaderCommand, frozen=True):
     resumed_run: str | None = None
     kept: tuple[KeptResult, ...] = ()
     """The results to take over from `resumed_run`."""
+    revision: Count = 0
 
 
 class StartSuiteTask(LeaderCommand, frozen=True):
@@ -562,6 +567,18 @@ class StartSuiteTask(LeaderCommand, frozen=True):
     attempt: Attempt
     orchestration: ResolvedOrchestration
     """The experiment, with its services and pods looked up for this occasion."""
+    entry: SuiteEntry | None = None
+    """The attempt's entry as the leader has planned it. None only in the logs of earlier releases."""
+    revision: Count = 0
+    """The `SuiteRun.revision` from which the attempt was planned."""
+
+
+class CancelSuiteTask(LeaderCommand, frozen=True):
+    """Cancel the current task of a suite run with `message` as the reason, and let the run go on."""
+
+    id: str
+    task: str
+    message: str
 
 
 class RefuseSuiteTask(LeaderCommand, frozen=True):
@@ -570,6 +587,8 @@ class RefuseSuiteTask(LeaderCommand, frozen=True):
     id: str
     attempt: Attempt
     reason: str
+    entry: SuiteEntry | None = None
+    revision: Count = 0
 
 
 class RecordSuiteResult(LeaderCommand, frozen=True):
@@ -594,6 +613,9 @@ class FinishSuiteRun(LeaderCommand, frozen=True):
     outcome: SuiteOutcome
     stop_reason: StopReason | None = None
     """The reason from which the outcome was computed. The command is refused if the run has another."""
+    excluded: tuple[str, ...] = ()
+    """The experiments of the run's entries that its suite excludes, or no longer has."""
+    revision: Count = 0
 
 
 class AddFreeze(Command, frozen=True):

@@ -222,8 +222,10 @@ def _check_objectives(state: ClusterState) -> Iterator[str]:
 def _check_suite_entries(state: ClusterState) -> Iterator[str]:
     for run in state.suite_runs.values():
         names = [entry.experiment for entry in run.entries]
-        if run.suite is None or names != [experiment.name for experiment in run.suite.experiments]:
-            yield f"the entries of the suite run {run.id} are not those of its suite"
+        if run.suite is None or len(set(names)) < len(names):
+            yield f"the suite run {run.id} has no suite, or two entries for one experiment"
+        elif not {experiment.name for experiment in run.suite.experiments} <= set(names):
+            yield f"the suite run {run.id} lacks an entry for an experiment of its suite"
         if run.current is not None and run.current.experiment not in names:
             yield f"the current attempt of the suite run {run.id} has no entry"
         if run.outcome is not None or run.id in state.finished_suite_runs:

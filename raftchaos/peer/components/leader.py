@@ -3,7 +3,6 @@
 from dataclasses import dataclass
 from functools import partial
 
-from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.leader.cell_recorder import CellRecorder, collect_and_judge
 from raftchaos.leader.loop import Leader
 from raftchaos.leader.members.autopilot import Autopilot
@@ -12,12 +11,10 @@ from raftchaos.leader.members.membership import MembershipManager
 from raftchaos.leader.pod_replacements import PodReplacementFinder
 from raftchaos.leader.reporting import Reporting
 from raftchaos.leader.scheduler import Scheduler
-from raftchaos.leader.suite_runner import SuiteRunner, SuiteSupport, watch_and_compare
-from raftchaos.node.context import PeerContext
+from raftchaos.leader.suite_runner import SuiteRunner, SuiteSupport, watch_when_free
 from raftchaos.node.health.survey import survey_cluster
 from raftchaos.peer.components.core import PeerCore
 from raftchaos.peer.components.node import NodeComponents
-from raftchaos.suites.planning.estimate import estimate_seconds
 from raftchaos.suites.runs.restarts import restart_after
 
 
@@ -60,8 +57,7 @@ def build_leader(core: PeerCore, node: NodeComponents) -> LeaderComponents:
     ask_for_warnings = partial(survey_cluster, context, node.health.own_warnings, node.health.reports)
     cell_recorder = CellRecorder(context, partial(collect_and_judge, context, node.report_collector), acting=acting)
     suite_support = SuiteSupport(
-        compare=lambda suite: watch_and_compare(node.services.mapper.service_map, suite, partial(_is_live, context)),
-        estimate_seconds=estimate_seconds,
+        watch_services=partial(watch_when_free, node.services.mapper.service_map),
         restart_experiment=restart_after,
         resolve_pods=resolve_pods,
         check_targets=node.submissions.check_targets,
@@ -78,8 +74,3 @@ def build_leader(core: PeerCore, node: NodeComponents) -> LeaderComponents:
         suite_runner=SuiteRunner(context, suite_support, acting=acting),
         pod_replacements=PodReplacementFinder(context, acting=acting, resolve_pods=resolve_pods),
     )
-
-
-def _is_live(context: PeerContext, name: str) -> bool:
-    node = context.state.nodes.get(name)
-    return node is not None and node.status is not NodeStatus.FAILED

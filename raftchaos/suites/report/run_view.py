@@ -1,24 +1,50 @@
 """The one view of a suite run, which the command line, the console, the notifiers and the reports render."""
 
+from collections.abc import Sequence
+
 from raftchaos.client.messages.suites import OtherExperiment, RestartView, SuiteProgress, SuiteRunRow, SuiteRunView
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun
-from raftchaos.experiments.cells import CellOutcome, MatrixCell
-from raftchaos.experiments.suites import SuiteRunStatus
-from raftchaos.suites.judging.judged_cell import cell_of_entry
+from raftchaos.experiments.cells import MatrixCell
+from raftchaos.experiments.suites import SuiteCounts, SuiteRunStatus
+from raftchaos.suites.judging.history import position_of
+from raftchaos.suites.judging.judged_cell import decode_cell
 from raftchaos.suites.report.cell_text import with_words
 from raftchaos.suites.report.summary import summarize
-from raftchaos.suites.runs.order import next_attempt, overlapping_task, pending_entries
-from raftchaos.suites.runs.outcome import is_result_outdated, run_cells, run_counts
+from raftchaos.suites.runs.entries import with_all_entries
+from raftchaos.suites.runs.matrix import count_cells, outlasts_its_service, run_cells
+from raftchaos.suites.runs.order import gone_experiments, next_attempt, overlapping_task, pending_entries
+from raftchaos.suites.runs.outcome import run_counts
+from raftchaos.suites.runs.standing import standing_matrix
 
 
 def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
     """Return the view of an unfinished or a finished run."""
-    cells = _worded_cells(run)
-    names_with_cells = {cell.experiment for cell in cells}
+    whole_run = with_all_entries(state, run)
+    cells = run_cells(state, whole_run, now_ms)
+    counts = count_cells(cells, run.untested_count) if run.outcome is None else run.outcome.counts
+    return _view(state, whole_run, cells, counts, now_ms)
+
+
+def matrix_view(state: ClusterState, name: str, now_ms: int) -> SuiteRunView | None:
+    """Return the view of a suite's latest run with the suite's standing matrix, or None if it has had no run."""
+    matrix = standing_matrix(state, name, now_ms)
+    if matrix is None or not matrix.run.id:
+        return None
+    if matrix.run.outcome is None:
+        return run_view(state, state.suite_runs[matrix.run.id], now_ms)
+    return _view(state, matrix.run, matrix.cells, matrix.counts, now_ms)
+
+
+def _view(
+    state: ClusterState, run: SuiteRun, plain_cells: Sequence[MatrixCell], counts: SuiteCounts, now_ms: int
+) -> SuiteRunView:
+    cells = [_with_words(state, cell) for cell in plain_cells]
     comparison = run.comparison or Comparison()
     earlier_runs = _earlier_rows(state, run)
+    gone = gone_experiments(run)
     kept_entries = [entry for entry in run.entries if entry.result is not None and entry.attempts == 0]
+    other_entries = [entry for entry in run.entries if entry.cell is None or position_of(entry.cell) is None]
     return SuiteRunView(
         id=run.id,
         suite=run.name,
@@ -26,44 +52,43 @@ def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
         stop_reason=run.stop_reason,
         submitted_ms=run.submitted_ms,
         ended_ms=run.ended_ms,
-        counts=run_counts(run),
+        counts=counts,
         exit_code=None if run.outcome is None else run.outcome.exit_code,
         submitted_by=run.owner,
         is_scheduled=run.is_scheduled,
         is_attended=run.options.is_attended,
         window_ends_ms=run.window_ends_ms,
         progress=_progress(state, run, now_ms) if run.outcome is None else None,
-        summary=summarize(_row(run), cells, earlier_runs),
+        summary=summarize(_row(run, counts), cells, earlier_runs),
         has_details=bool(run.entries),
         cells=tuple(cells),
-        other_experiments=tuple(_other(entry) for entry in run.entries if entry.experiment not in names_with_cells),
+        other_experiments=tuple(map(_other, other_entries)),
         restarts=_restarts(run),
         is_compared=run.comparison is not None,
         covers_system=run.covers_system,
         untested=comparison.untested,
         gone=comparison.gone,
         resumed_run=run.resumed_run,
-        kept_count=sum(not is_result_outdated(run, entry) for entry in kept_entries),
+        kept_count=sum(entry.experiment not in gone or outlasts_its_service(entry) for entry in kept_entries),
         earlier_runs=earlier_runs,
     )
 
 
-def _worded_cells(run: SuiteRun) -> list[MatrixCell]:
-    judged_cells = {entry.experiment: cell_of_entry(entry) for entry in run.entries}
-    cells = []
-    for cell in run_cells(run):
-        judged = None if cell.outcome is CellOutcome.NOT_TESTED else judged_cells[cell.experiment]
-        cells.append(cell if judged is None else with_words(cell, judged.grounds))
-    return cells
+def _with_words(state: ClusterState, cell: MatrixCell) -> MatrixCell:
+    if cell.task is None:
+        return cell
+    judged = decode_cell(state.judged_cells.get(cell.task))
+    return with_words(cell, None if judged is None else judged.grounds)
 
 
 def run_rows(state: ClusterState, suite: str | None = None) -> tuple[SuiteRunRow, ...]:
     """Return the kept and the unfinished runs of one suite or of all, newest first."""
     runs = (*state.finished_suite_runs.values(), *state.suite_runs.values())
-    return tuple(_row(run) for run in reversed(runs) if suite in (None, run.name))
+    chosen = [run for run in reversed(runs) if suite in (None, run.name)]
+    return tuple(_row(run, run_counts(state, run, max(run.idle_since_ms, run.submitted_ms))) for run in chosen)
 
 
-def _row(run: SuiteRun) -> SuiteRunRow:
+def _row(run: SuiteRun, counts: SuiteCounts) -> SuiteRunRow:
     return SuiteRunRow(
         id=run.id,
         suite=run.name,
@@ -71,7 +96,7 @@ def _row(run: SuiteRun) -> SuiteRunRow:
         stop_reason=run.stop_reason,
         submitted_ms=run.submitted_ms,
         ended_ms=run.ended_ms,
-        counts=run_counts(run),
+        counts=counts,
         exit_code=None if run.outcome is None else run.outcome.exit_code,
     )
 
@@ -84,7 +109,9 @@ def _earlier_rows(state: ClusterState, run: SuiteRun) -> tuple[SuiteRunRow, ...]
         if other.name == run.name:
             earlier_runs.append(other)
     resumed_ids = {other.resumed_run for other in (*earlier_runs, run)}
-    return tuple(_row(other) for other in earlier_runs if other.id not in resumed_ids)
+    return tuple(
+        _row(other, other.outcome.counts) for other in earlier_runs if other.outcome and other.id not in resumed_ids
+    )
 
 
 def _other(entry: SuiteEntry) -> OtherExperiment:

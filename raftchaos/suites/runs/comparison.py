@@ -1,8 +1,12 @@
 """Compares a suite with the running system when a run begins, in the form in which the run stores that."""
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import Final
 
+from msgspec.structs import replace
+
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state.suite_runs import MAX_COMPARISON_BYTES, Comparison
 from raftchaos.common.records.record import pack
 from raftchaos.common.text import clip
@@ -10,7 +14,9 @@ from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.suites import ResolvedSuite, SystemPart
 from raftchaos.faults.results.service_map import ServiceMap
-from raftchaos.suites.planning.comparison import compare_suite
+from raftchaos.suites.planning.comparison import find_gone, find_untested
+from raftchaos.suites.planning.discovery_memory import SeenSystem
+from raftchaos.suites.runs.entries import cells_of_suite
 
 _MAX_LIST_BYTES: Final = MAX_COMPARISON_BYTES // 2 - 64
 """The size of each of the two lists of a comparison, with room for its keys and its count."""
@@ -18,39 +24,38 @@ _MAX_LIST_BYTES: Final = MAX_COMPARISON_BYTES // 2 - 64
 
 def needs_service_map(suite: ResolvedSuite) -> bool:
     """Return whether the running system could differ from a suite. If not, nobody has to watch it."""
-    return suite.known is not None or any(map(_selects_its_service, suite.experiments))
+    return suite.covers_system or any(map(_selects_its_service, suite.experiments))
 
 
 def compare_with_system(
-    service_map: ServiceMap, suite: ResolvedSuite, is_live: Callable[[str], bool]
+    state: ClusterState, service_map: ServiceMap, suite: ResolvedSuite, now_ms: int
 ) -> Comparison | None:
-    """Return how the running system differs from a suite.
+    """Return how the running system differs from a suite. The state must remember the map already.
 
-    The result is None if nothing untested was found, but a node that `is_live` has not said what it runs.
+    The result is None if nothing untested was found, but a node that has not failed has not said what it runs.
     """
-    cells = [experiment.cell for experiment in suite.experiments if experiment.cell is not None]
     discovered_cells = [
-        experiment.cell for experiment in suite.experiments if experiment.cell and _selects_its_service(experiment)
+        cell.definition
+        for cell in cells_of_suite(state, suite).values()
+        if cell.definition and (not isinstance(cell.source, ResolvedOrchestration) or _selects_its_service(cell.source))
     ]
-    untested = compare_suite(service_map, suite.known, cells).untested
-    gone = compare_suite(service_map, suite.known, discovered_cells).gone
-    if suite.experiments[0].impersonation is not None:
-        # Whoever can read the result of a Kubernetes resource may have no access to other namespaces.
-        namespaces = {_namespace_of(cell.service) for cell in cells}
-        untested = tuple(part for part in untested if _namespace_of(part.service) in namespaces)
-    if not untested and any(is_live(node.name) for node in service_map.missing_nodes):
-        return None
-    return Comparison(untested=_first_that_fit(untested), untested_count=len(untested), gone=_first_that_fit(gone))
+    gone = _first_that_fit(find_gone(service_map, discovered_cells))
+    comparison = with_untested(Comparison(gone=gone), suite, state, now_ms)
+    missing_nodes = (state.nodes.get(node.name) for node in service_map.missing_nodes)
+    lacks_live_node = any(node is not None and node.status is not NodeStatus.FAILED for node in missing_nodes)
+    return None if lacks_live_node and not comparison.untested_count else comparison
+
+
+def with_untested(comparison: Comparison, suite: ResolvedSuite, state: ClusterState, now_ms: int) -> Comparison:
+    """Return a comparison with what a suite leaves untested, by all that discovery has seen."""
+    untested = find_untested(suite, SeenSystem(state.seen_services), now_ms)
+    return replace(comparison, untested=_first_that_fit(untested), untested_count=len(untested))
 
 
 def _selects_its_service(experiment: ResolvedOrchestration) -> bool:
     """Return whether a cell's service is a name that the nodes look up. With faults on proxies, it may be any label."""
     watched = {probe.watched_service for probe in experiment.steady_state}
     return experiment.cell is not None and experiment.cell.service in {*watched, *experiment.services}
-
-
-def _namespace_of(service: str) -> str:
-    return service.partition("/")[0]
 
 
 def _first_that_fit(parts: Iterable[SystemPart]) -> tuple[SystemPart, ...]:

@@ -15,8 +15,8 @@ from raftchaos.experiments.cells import CellFinding, CellJudgment
 from raftchaos.experiments.reasons import execution, observations, redirect, steady_state
 from raftchaos.experiments.reasons.service import ServiceCause, Suspect
 from raftchaos.experiments.statuses import TaskStatus, exit_code
-from raftchaos.suites.judging.judged_cell import cell_of_entry, decode_cell
-from raftchaos.suites.runs.order import affected_services
+from raftchaos.suites.judging.judged_cell import cell_of_entry, decode_cell, without_grounds
+from raftchaos.suites.runs.order import CallGraph
 
 _TEMPORARY_REASONS: Final[tuple[type[BaseReason], ...]] = (
     # Something else has happened at the same time, which may be the run's own previous task.
@@ -70,9 +70,10 @@ def entry_result(state: ClusterState, run: SuiteRun, now_ms: int) -> EntryResult
     cell = judged.judgment
     result = replace(
         result,
-        judged_cell=encoded_cell,
+        judged_cell=encoded_cell and without_grounds(encoded_cell),
         is_conclusive=cell.is_conclusive,
-        should_repeat=_is_temporary(summary, cell),
+        should_repeat=cell.may_be_weaker or _is_temporary(summary, cell),
+        may_be_weaker=cell.may_be_weaker,
         broken_service=cell.broken_service,
         may_restart=_is_restart_the_remedy(run, summary, cell),
     )
@@ -100,9 +101,9 @@ def _is_restart_the_remedy(run: SuiteRun, summary: FinishedTask, cell: CellJudgm
         return False
     if cell.finding is not CellFinding.UNHEALTHY_BEFORE or ("cause", ServiceCause.STILL_BROKEN) in _facts(summary):
         return True
-    cells = [entry.cell for entry in run.entries if entry.cell is not None]
+    calls = CallGraph(run.entries)
     injected = (entry.cell for entry in run.entries if entry.cell and entry.attempts and _has_injected(entry))
-    return any(cell.position.service in affected_services(earlier.service, cells) for earlier in injected)
+    return any(cell.position.service in calls.affected_by(earlier.service) for earlier in injected)
 
 
 def _has_injected(entry: SuiteEntry) -> bool:

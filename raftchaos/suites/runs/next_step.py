@@ -3,12 +3,13 @@
 from typing import Final, NamedTuple
 
 from raftchaos.cluster.state.cluster_state import ClusterState
-from raftchaos.cluster.state.suite_runs import Attempt, SuiteRun
+from raftchaos.cluster.state.suite_runs import Attempt, SuiteEntry, SuiteRun
 from raftchaos.cluster.state_machine import commands
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import SUITE_LEASE_SECONDS, StopReason
 from raftchaos.suites.judging.judged_cell import unjudged_tasks
 from raftchaos.suites.runs import order
+from raftchaos.suites.runs.entries import cells_of_suite, with_all_entries
 from raftchaos.suites.runs.entry_results import entry_result
 from raftchaos.suites.runs.outcome import run_outcome
 
@@ -16,29 +17,42 @@ _STOP_MESSAGES: Final = {
     StopReason.OUT_OF_TIME: "the time window of its suite has ended",
     StopReason.ABANDONED: "the command that started it has ended",
 }
+_EXCLUDED_MESSAGE: Final = "its suite has been saved without it"
 
 
 class Begin(NamedTuple):
     """It is the run's turn: the suite is to be compared with the running system."""
 
 
-def next_step(state: ClusterState, run: SuiteRun, now_ms: int) -> commands.LeaderCommand | Begin | Attempt | None:
+class Start(NamedTuple):
+    """An attempt is due: its experiment is to be planned, and its targets looked up."""
+
+    attempt: Attempt
+    entry: SuiteEntry
+
+
+def next_step(state: ClusterState, run: SuiteRun, now_ms: int) -> commands.LeaderCommand | Begin | Start | None:
     """Return the command that advances a run, a step for which the leader must ask the nodes, or None to wait."""
     if run.current_task is not None:
         return _step_during_task(state, run, run.current_task, now_ms)
+    if run.stop_reason is not None or run.began_ms is not None:
+        run = with_all_entries(state, run)
     if run.stop_reason is not None:
-        return _finish(state, run)
+        return _finish(state, run, now_ms)
     attempt = None if run.began_ms is None else order.next_attempt(run, now_ms)
     if run.began_ms is not None and attempt is None:
         is_complete = all(entry.attempts for entry in order.pending_entries(run))
-        return _finish(state, run) if is_complete else _stop(state, run, StopReason.OUT_OF_TIME)
+        return _finish(state, run, now_ms) if is_complete else _stop(state, run, StopReason.OUT_OF_TIME)
     if run.is_out_of_time(now_ms):
         return _stop(state, run, StopReason.OUT_OF_TIME)
     if run.lacks_lease(now_ms):
         return _stop(state, run, StopReason.ABANDONED) if _is_abandoned(state, run, now_ms) else None
     if attempt is None:
         return Begin() if _may_begin(state, run) else None
-    return attempt if _may_start(state, run, attempt, now_ms) else None
+    entry = run.entry(attempt.experiment)
+    assert entry is not None
+    may_start = now_ms >= order.earliest_start_ms(run, attempt) and order.overlapping_task(state, entry) is None
+    return Start(attempt, entry) if may_start else None
 
 
 def _step_during_task(state: ClusterState, run: SuiteRun, task_id: str, now_ms: int) -> commands.LeaderCommand | None:
@@ -46,7 +60,9 @@ def _step_during_task(state: ClusterState, run: SuiteRun, task_id: str, now_ms: 
     if task is None:
         if task_id in unjudged_tasks(state):
             return None
-        return commands.RecordSuiteResult(state.term, run.id, entry_result(state, run, now_ms))
+        return commands.RecordSuiteResult(state.term, run.id, entry_result(state, with_all_entries(state, run), now_ms))
+    if task.awaits_verdict and _is_excluded(state, run):
+        return commands.CancelSuiteTask(state.term, run.id, task_id, _EXCLUDED_MESSAGE)
     is_yet_to_begin = task.status is TaskStatus.AWAITING_APPROVAL and run.stop_reason is None
     if is_yet_to_begin and _is_abandoned(state, run, now_ms):
         return _stop(state, run, StopReason.ABANDONED)
@@ -54,15 +70,16 @@ def _step_during_task(state: ClusterState, run: SuiteRun, task_id: str, now_ms: 
     return _stop(state, run, StopReason.OUT_OF_TIME) if is_overdue else None
 
 
+def _is_excluded(state: ClusterState, run: SuiteRun) -> bool:
+    """Return whether a saved change has taken the current experiment out of a run's suite."""
+    assert run.suite is not None
+    assert run.current is not None
+    return run.revision > 0 and run.current.experiment not in cells_of_suite(state, run.suite)
+
+
 def _may_begin(state: ClusterState, run: SuiteRun) -> bool:
     """Return whether a run is the oldest, and the histories that it is about to copy are complete."""
     return run.id == next(iter(state.suite_runs)) and not any(cell.awaits_result for cell in state.cells.values())
-
-
-def _may_start(state: ClusterState, run: SuiteRun, attempt: Attempt, now_ms: int) -> bool:
-    entry = run.entry(attempt.experiment)
-    assert entry is not None
-    return now_ms >= order.earliest_start_ms(run, attempt) and order.overlapping_task(state, entry) is None
 
 
 def _stop(state: ClusterState, run: SuiteRun, reason: StopReason) -> commands.StopSuiteRun:
@@ -75,5 +92,8 @@ def _is_abandoned(state: ClusterState, run: SuiteRun, now_ms: int) -> bool:
     return run.lacks_lease(now_ms) and could_renew
 
 
-def _finish(state: ClusterState, run: SuiteRun) -> commands.FinishSuiteRun:
-    return commands.FinishSuiteRun(state.term, run.id, run_outcome(state, run), run.stop_reason)
+def _finish(state: ClusterState, run: SuiteRun, now_ms: int) -> commands.FinishSuiteRun:
+    included = {entry.experiment for entry in run.entries if not entry.is_excluded}
+    excluded = [entry.experiment for entry in state.suite_runs[run.id].entries if entry.experiment not in included]
+    outcome = run_outcome(state, run, now_ms)
+    return commands.FinishSuiteRun(state.term, run.id, outcome, run.stop_reason, tuple(excluded), run.revision)

@@ -1,34 +1,74 @@
 """The rules of a suite run: which experiment is next, which are skipped, and which are repeated.
 
-The rules have no memory. They derive everything from the replicated run, so a new leader reaches the same decisions.
+The rules have no memory. They derive everything from a run that has all its entries (see `entries`), so a new leader
+reaches the same decisions.
 
 Experiments run one at a time. Outside of Kubernetes, the cluster counts every overlapping task as a confounder, so even
 two experiments without a common dependency could turn each other's failures into inconclusive verdicts.
 """
 
-from collections.abc import Collection
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import MAX_ATTEMPTS, Attempt, SuiteEntry, SuiteRun
-from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.cells import FaultKind
 from raftchaos.experiments.statuses import TaskStatus
-from raftchaos.experiments.suites import SystemPart
 
 QUIET_BEFORE_REPETITION_MS: Final = 10_000
 """The time for which the faults of a finished task count as a confounder of the next one."""
 
 
+class CallGraph:
+    """Which of the services of some entries call which."""
+
+    def __init__(self, entries: Iterable[SuiteEntry]) -> None:
+        self._callers: dict[str | None, set[str]] = defaultdict(set)
+        for entry in entries:
+            if entry.cell is not None:
+                self._callers[entry.cell.dependency].add(entry.cell.service)
+
+    def affected_by(self, broken_service: str) -> set[str]:
+        """Return a service together with all that call it, directly or through others."""
+        affected = {broken_service}
+        latest = {broken_service}
+        while latest := {caller for name in latest for caller in self._callers.get(name, ())} - affected:
+            affected |= latest
+        return affected
+
+
 def next_attempt(run: SuiteRun, now_ms: int) -> Attempt | None:
     """Return what a run that has begun does next, or None if nothing is left that fits into its time window."""
+    gone = gone_experiments(run)
     for entry in run.entries:
-        if _awaits_restart(run, entry):
+        if _awaits_restart(entry, gone):
             return Attempt(entry.experiment, entry.attempts, is_restart=True)
-    for entry in pending_entries(run):
-        if run.stops_ms is None or now_ms + entry.history.expected_ms <= run.stops_ms:
-            return Attempt(entry.experiment, entry.attempts + 1)
-    return None
+    pending = pending_entries(run)
+    if run.stops_ms is not None:
+        pending = _choose_for_window(run, pending, run.stops_ms - now_ms)
+    return Attempt(pending[0].experiment, pending[0].attempts + 1) if pending else None
+
+
+def _choose_for_window(run: SuiteRun, pending: Sequence[SuiteEntry], remaining_ms: int) -> list[SuiteEntry]:
+    """Return the entries that fit into the rest of a window, beginning with the most urgent.
+
+    The cells that have changed come first, followed by those that have waited longest. So that daily releases starve
+    nothing, the changed ones go first only in the first half of the window, and only while the cell that has waited
+    longest still fits after them. A cell that may be weaker keeps room for its repetition.
+    """
+    assert run.stops_ms is not None
+    fitting = [entry for entry in pending if entry.history.expected_ms <= remaining_ms]
+    repetitions = [entry for entry in fitting if entry.attempts]
+    suspects = [entry for entry in repetitions if entry.result is not None and entry.result.may_be_weaker]
+    free_ms = remaining_ms - sum(entry.history.expected_ms + QUIET_BEFORE_REPETITION_MS for entry in suspects)
+    waiting = [entry for entry in fitting if not entry.attempts and entry.history.expected_ms <= free_ms]
+    waiting.sort(key=lambda entry: entry.history.last_run_ms or 0)
+    changed = []
+    if waiting and 2 * remaining_ms > run.stops_ms - (run.began_ms or run.submitted_ms):
+        room_ms = free_ms - waiting[0].history.expected_ms
+        changed = [entry for entry in waiting if entry.history.is_changed and entry.history.expected_ms <= room_ms]
+    return [*changed, *waiting, *suspects, *repetitions]
 
 
 def earliest_start_ms(run: SuiteRun, attempt: Attempt) -> int:
@@ -43,17 +83,13 @@ def earliest_start_ms(run: SuiteRun, attempt: Attempt) -> int:
 
 def pending_entries(run: SuiteRun) -> list[SuiteEntry]:
     """Return the entries that may still start, in their order. Repetitions come after all first attempts."""
-    blockers = find_blockers(run)
-    pending = [
-        entry
-        for entry in _in_order(run)
-        if _needs_attempt(entry) and entry.experiment not in blockers and not is_gone(run, entry)
-    ]
+    skipped = find_blockers(run).keys() | gone_experiments(run)
+    pending = [entry for entry in _in_order(run) if _needs_attempt(entry) and entry.experiment not in skipped]
     return sorted(pending, key=lambda entry: entry.attempts)
 
 
 def _needs_attempt(entry: SuiteEntry) -> bool:
-    if entry.attempts >= MAX_ATTEMPTS:
+    if entry.attempts >= MAX_ATTEMPTS or entry.is_excluded:
         return False
     # A refusal has injected nothing, and its cause may be gone by the end, as when a service was moving.
     return entry.result is None or entry.result.should_repeat or entry.refusal is not None
@@ -63,44 +99,39 @@ def _in_order(run: SuiteRun) -> list[SuiteEntry]:
     """Return the entries in the order of their first attempts. Those of one service keep the order of their files.
 
     Callers come before the services that they call, so a service that stays broken blocks few experiments. Restarts
-    come last, because they reach all clients of a dependency. A run with a time window may not reach its end, so there
-    the cells that have changed come first, followed by those that have waited longest.
+    come last, because they reach all clients of a dependency.
     """
-    cells = _cells_of(run)
-    services = {cell.service for cell in cells}
-    caller_counts = {service: len(affected_services(service, cells)) for service in services}
+    calls = CallGraph(run.entries)
+    services = {entry.cell.service for entry in run.entries if entry.cell is not None}
+    caller_counts = {service: len(calls.affected_by(service)) for service in services}
 
     def rank(entry: SuiteEntry) -> tuple[bool, int]:
         if entry.cell is None or len(services) < 2:
             return False, 0
         return entry.cell.fault == FaultKind.RESTART, caller_counts[entry.cell.service]
 
-    entries = sorted(run.entries, key=rank)
-    return entries if run.window_ends_ms is None else sorted(entries, key=_urgency)
+    return sorted(run.entries, key=rank)
 
 
-def _urgency(entry: SuiteEntry) -> tuple[bool, int]:
-    if entry.history.is_changed:
-        return False, 0
-    return True, entry.history.last_run_ms or 0
-
-
-def is_gone(run: SuiteRun, entry: SuiteEntry) -> bool:
-    """Return whether the service or the dependency of an entry ran nowhere when the run began."""
-    if entry.cell is None or run.comparison is None:
-        return False
-    parts = (SystemPart(entry.cell.service), SystemPart(entry.cell.service, entry.cell.dependency))
-    return any(part in run.comparison.gone for part in parts)
+def gone_experiments(run: SuiteRun) -> set[str]:
+    """Return the experiments whose service or dependency ran nowhere when the run began."""
+    gone = set() if run.comparison is None else {(part.service, part.dependency) for part in run.comparison.gone}
+    return {
+        entry.experiment
+        for entry in (run.entries if gone else ())
+        if entry.cell is not None and gone & {(entry.cell.service, None), (entry.cell.service, entry.cell.dependency)}
+    }
 
 
 def find_blockers(run: SuiteRun) -> dict[str, str]:
     """Return, for each experiment that must not run, the broken service that it needs."""
-    cells = _cells_of(run)
+    calls = CallGraph(run.entries)
+    gone = gone_experiments(run)
     blockers: dict[str, str] = {}
     for breaker in run.entries:
-        if breaker.broken_service is None or _awaits_restart(run, breaker):
+        if breaker.broken_service is None or _awaits_restart(breaker, gone):
             continue
-        affected = affected_services(breaker.broken_service, cells)
+        affected = calls.affected_by(breaker.broken_service)
         for entry in run.entries:
             is_exempt = entry is breaker and _may_check_again(entry)
             if entry.cell is not None and entry.cell.service in affected and not is_exempt:
@@ -116,18 +147,9 @@ def _may_check_again(entry: SuiteEntry) -> bool:
     return entry.attempts > 0 and entry.result is not None and entry.result.should_repeat
 
 
-def _awaits_restart(run: SuiteRun, entry: SuiteEntry) -> bool:
+def _awaits_restart(entry: SuiteEntry, gone: Collection[str]) -> bool:
     is_curable = entry.broken_service is not None and entry.result is not None and entry.result.may_restart
-    may_restart = is_curable and run.suite is not None and run.suite.may_restart_after(entry.experiment)
-    return may_restart and entry.restart is None and not is_gone(run, entry)
-
-
-def affected_services(broken_service: str, cells: Collection[CellDefinition]) -> set[str]:
-    """Return a service together with all that call it, directly or through others."""
-    affected = {broken_service}
-    while callers := {cell.service for cell in cells if cell.dependency in affected} - affected:
-        affected |= callers
-    return affected
+    return is_curable and entry.may_restart_service and entry.restart is None and entry.experiment not in gone
 
 
 def overlapping_task(state: ClusterState, entry: SuiteEntry) -> str | None:
@@ -139,7 +161,3 @@ def overlapping_task(state: ClusterState, entry: SuiteEntry) -> str | None:
         if entry.environment == task.orchestration.environment and entry.cell and entry.cell.overlaps(cell):
             return task_id
     return None
-
-
-def _cells_of(run: SuiteRun) -> list[CellDefinition]:
-    return [entry.cell for entry in run.entries if entry.cell is not None]

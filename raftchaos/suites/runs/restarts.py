@@ -3,21 +3,31 @@
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import SuiteEntry, SuiteRun
 from raftchaos.cluster.state.task_summary import decode_summary
+from raftchaos.experiments.cells import FaultKind
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.suites.judging.judged_cell import cell_of_entry
 from raftchaos.suites.planning.service_restart import restart_experiment
+from raftchaos.suites.planning.suite_cells import PlannedSource, resolve_cell
+from raftchaos.suites.runs.entries import cells_of_suite
 
 
 def restart_after(state: ClusterState, run: SuiteRun, entry: SuiteEntry) -> ResolvedOrchestration:
     """Return the experiment that restarts the instances which the latest task of an entry has left broken."""
     assert run.suite is not None
-    broken = run.suite.experiment(entry.experiment)
+    cells = cells_of_suite(state, run.suite)
+    source = cells[entry.experiment].source
+    broken = resolve_cell(run.suite, cells[entry.experiment])
     cell = cell_of_entry(entry)
+    # The experiment that restarts a dependency does not show how the service itself is reached. Its other cells do.
+    service = None if entry.cell is None else entry.cell.service
+    siblings = (other for other in cells.values() if other.definition and other.definition.service == service)
+    outages = [other for other in siblings if other.definition and other.definition.fault != FaultKind.RESTART]
     return restart_experiment(
         broken,
         nodes=() if cell is None else cell.judgment.nodes,
         pods=_pods_of_service(state, entry, broken),
-        others=run.suite.experiments,
+        others=[*run.suite.experiments, *(resolve_cell(run.suite, other) for other in outages[:1])],
+        command=source.plan.restart_command if isinstance(source, PlannedSource) else (),
     )
 
 

@@ -1,82 +1,137 @@
-"""What a suite run takes from the past when it begins: each cell's history, and the results of a resumed run."""
+"""What a suite run takes from the past: each cell's history, and the results of a run that it resumes."""
 
-from collections.abc import Callable
+from functools import cached_property
+from typing import Final
 
-from raftchaos.cluster.state.cells import CellKey, StoredCell
+from raftchaos.cluster.state.cells import CellKey, CellResult, StoredCell, cell_key
 from raftchaos.cluster.state.cluster_state import ClusterState
-from raftchaos.cluster.state.suite_runs import EntryHistory, KeptResult, SuiteEntry, SuiteRun
-from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
+from raftchaos.cluster.state.suite_runs import WINDOW_MARGIN_MS, EntryHistory, KeptResult, SuiteEntry, SuiteRun
+from raftchaos.cluster.state.task_summary import decode_summary
+from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.cells import CellFinding
-from raftchaos.experiments.resolved import ResolvedOrchestration
-from raftchaos.experiments.statuses import TaskStatus
-from raftchaos.experiments.suites import ResolvedSuite
 from raftchaos.suites.judging.judged_cell import cell_of_entry
-from raftchaos.suites.runs.order import affected_services
+from raftchaos.suites.runs.order import CallGraph
+
+MAX_RESUMED_AGE_MS: Final = 24 * 3_600_000
+"""A run that ended longer ago is not resumed, since its results say little about today's system."""
+_BEGINNING_MS: Final = 30_000
+"""The time that a run may need for watching the system, before its first cell."""
 
 
-def entry_histories(
-    state: ClusterState, run: SuiteRun, suite: ResolvedSuite, estimate_seconds: Callable[[ResolvedOrchestration], float]
-) -> tuple[EntryHistory, ...]:
-    """Return the history of each entry. `estimate_seconds` is asked for an experiment whose last time is no guide."""
-    return tuple(
-        _history(state, entry, int(1000 * estimate_seconds(experiment)))
-        for entry, experiment in zip(run.entries, suite.experiments, strict=True)
-    )
+class HistoryReader:
+    """Finds what the cluster knows of the experiments of a run."""
+
+    def __init__(self, state: ClusterState, run: SuiteRun) -> None:
+        self._state = state
+        self._run = run
+        self._window_ms = None if run.window_ends_ms is None else run.window_ends_ms - run.submitted_ms
+
+    def history(self, entry: SuiteEntry, estimated_ms: int) -> EntryHistory:
+        """Return the history of an entry. `estimated_ms` is its time if its last one is no guide."""
+        if entry.cell is None:
+            return EntryHistory(expected_ms=estimated_ms, last_run_ms=self._last_turns.get(entry.experiment))
+        stored = stored_cell(self._state, entry)
+        if stored is None or stored.history.latest is None:
+            return EntryHistory(expected_ms=estimated_ms)
+        past = stored.history
+        last_turn = self._last_turn(stored, stored.history.latest)
+        # The task of a schedule or of a single file has no digest.
+        is_edited = stored.definition.source_digest not in (None, entry.cell.source_digest)
+        expected_ms = estimated_ms if is_edited or past.duration_ms is None else past.duration_ms
+        if self._window_ms is not None:  # A cell that once took longer than the window must get another turn.
+            expected_ms = min(expected_ms, max(estimated_ms, self._window_ms - WINDOW_MARGIN_MS - _BEGINNING_MS))
+        return EntryHistory(
+            expected_ms=expected_ms,
+            is_changed=is_edited or (last_turn is not None and has_new_release(entry.cell, last_turn.release)),
+            last_run_ms=None if last_turn is None else last_turn.ended_ms,
+            earlier=past.conclusive,
+        )
+
+    def _last_turn(self, stored: StoredCell, latest: CellResult) -> CellResult | None:
+        """Return the result with which a cell last had its turn.
+
+        An interrupted task was no turn, unless it had half a window. Otherwise a cell that always overruns the window
+        would begin every run.
+        """
+        if not latest.was_interrupted:
+            return latest
+        if self._window_ms is not None and latest.task in self._state.finished_tasks:
+            summary = decode_summary(self._state.finished_tasks[latest.task])
+            if 2 * (summary.ended_ms - summary.submitted_ms) >= self._window_ms:
+                return latest
+        return stored.history.before_interruption or stored.history.conclusive
+
+    @cached_property
+    def _last_turns(self) -> dict[str, int | None]:
+        """When each experiment without a cell last ran. Each run passes that on to the next."""
+        last_turns: dict[str, int | None] = {}
+        for earlier in self._state.finished_suite_runs.values():
+            for entry in earlier.entries if earlier.name == self._run.name else ():
+                ended_ms = entry.history.last_run_ms if entry.result is None else entry.result.ended_ms
+                last_turns[entry.experiment] = ended_ms or last_turns.get(entry.experiment)
+        return last_turns
 
 
-def _history(state: ClusterState, entry: SuiteEntry, estimated_ms: int) -> EntryHistory:
-    stored = _stored_cell(state, entry)
-    if entry.cell is None or stored is None or stored.history.latest is None:
-        return EntryHistory(expected_ms=estimated_ms, is_changed=entry.cell is not None)
-    # The task of a schedule or of a single file has no digest.
-    is_changed = stored.definition.source_digest not in (None, entry.cell.source_digest)
-    summary = _summary(state, stored.history.latest.task)
-    was_cut_short = summary is not None and summary.status in (TaskStatus.CANCELLED, TaskStatus.HALTED)
-    expected_ms = estimated_ms
-    if summary is not None and stored.history.latest == stored.history.conclusive and not is_changed:
-        # A task that has waited for its approval was submitted long before it began.
-        began_ms = summary.started_ms if summary.approved_by else summary.submitted_ms
-        expected_ms = max(summary.ended_ms - began_ms, 0)
-    return EntryHistory(
-        expected_ms=expected_ms,
-        is_changed=is_changed,
-        last_run_ms=None if was_cut_short else stored.history.latest.ended_ms,
-        earlier=stored.history.conclusive,
-    )
+def has_new_release(cell: CellDefinition, tested_release: str | None) -> bool:
+    """Return whether a cell's service is known to run another release than the one that was tested."""
+    return None not in (cell.release, tested_release) and cell.release != tested_release
 
 
-def find_resumed_run(state: ClusterState, run: SuiteRun) -> SuiteRun | None:
-    """Return the latest finished run that has a result for one of a run's cells, whatever the name of its suite."""
-    keys = {_cell_key(entry) for entry in run.entries} - {None}
+def find_resumed_run(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRun | None:
+    """Return the latest run that has a result for one of a run's cells, if that is recent and has left work to do.
+
+    The name of its suite does not matter, so a part of a folder can continue the run of the whole.
+    """
+    keys = set(map(key_of, run.entries)) - {None}
     for earlier in reversed(state.finished_suite_runs.values()):
-        if any(entry.result is not None and _cell_key(entry) in keys for entry in earlier.entries):
-            return earlier
+        if any(entry.result is not None and key_of(entry) in keys for entry in earlier.entries):
+            is_recent = now_ms - earlier.submitted_ms <= MAX_RESUMED_AGE_MS + _duration_ms(earlier)
+            return earlier if is_recent and not _is_complete(earlier) else None
     return None
 
 
-def kept_results(state: ClusterState, run: SuiteRun, resumed: SuiteRun) -> tuple[KeptResult, ...]:
-    """Return the results that a run takes over from the one that it resumes.
+def _duration_ms(run: SuiteRun) -> int:
+    return (run.ended_ms or run.submitted_ms) - run.submitted_ms
 
-    A result is final if its cell has passed or failed, and its experiment is unchanged. Any other is kept only while a
-    broken service blocks its cell, and is repeated if a restart ends that.
+
+def _is_complete(run: SuiteRun) -> bool:
+    has_gone_parts = run.comparison is not None and bool(run.comparison.gone)
+    entries = (entry for entry in run.entries if not entry.is_excluded)
+    return run.stop_reason is None and not has_gone_parts and all(map(_is_settled, entries))
+
+
+def _is_settled(entry: SuiteEntry) -> bool:
+    if entry.result is None or entry.broken_service is not None:
+        return False
+    judged = cell_of_entry(entry)
+    return judged is None or judged.judgment.is_conclusive or not judged.judgment.is_applicable
+
+
+def kept_results(state: ClusterState, run: SuiteRun, resumed: SuiteRun, now_ms: int) -> tuple[KeptResult, ...]:
+    """Return the results that a run takes over from the one that it resumes. It never takes over a whole pass.
+
+    A result is final if its cell has passed or failed, and neither its experiment nor its service's release has
+    changed. Any other is kept only while a broken service blocks its cell, and is repeated if a restart ends that.
     """
-    sources_by_key = {_cell_key(entry): entry for entry in resumed.entries if entry.result is not None}
-    pairs = [
-        (entry, source) for entry in run.entries if entry.cell and (source := sources_by_key.get(_cell_key(entry)))
-    ]
-    cells = [entry.cell for entry in run.entries if entry.cell is not None]
+    sources_by_key = {key_of(entry): entry for entry in resumed.entries if entry.result is not None}
+    pairs = [(entry, source) for entry in run.entries if entry.cell and (source := sources_by_key.get(key_of(entry)))]
+    calls = CallGraph(run.entries)
     breakers = {source.experiment: source.broken_service for _, source in pairs if _is_still_broken(state, run, source)}
-    blocked_services = {name for broken in breakers.values() if broken for name in affected_services(broken, cells)}
+    blocked_services = {name for broken in breakers.values() if broken for name in calls.affected_by(broken)}
+    # A chain of resumed runs must not keep a result for ever.
+    oldest_ms = now_ms - MAX_RESUMED_AGE_MS - _duration_ms(resumed)
     kept = []
     for entry, source in pairs:
         if entry.cell is None or source.cell is None or source.result is None:
             continue
         is_edited = entry.cell.source_digest != source.cell.source_digest
-        is_final = source.result.is_conclusive and not source.result.should_repeat and not is_edited
+        is_stale = is_edited or has_new_release(entry.cell, source.cell.release) or source.result.ended_ms < oldest_ms
+        is_final = source.result.is_conclusive and not source.result.should_repeat and not is_stale
         is_breaker = entry.experiment in breakers
-        if is_final or is_breaker or (entry.cell.service in blocked_services and not is_edited):
+        if is_final or is_breaker or (entry.cell.service in blocked_services and not is_stale):
             kept.append(KeptResult(entry.experiment, should_repeat=not is_final, is_still_broken=is_breaker))
-    return tuple(kept)
+    leaves_work = len(kept) < len(run.entries) or bool(breakers)
+    return tuple(kept) if leaves_work else ()
 
 
 def _is_still_broken(state: ClusterState, run: SuiteRun, source: SuiteEntry) -> bool:
@@ -95,16 +150,12 @@ def _is_still_broken(state: ClusterState, run: SuiteRun, source: SuiteEntry) -> 
     )
 
 
-def _cell_key(entry: SuiteEntry) -> CellKey | None:
-    if entry.cell is None:
-        return None
-    return StoredCell(entry.experiment, entry.environment, entry.namespace, entry.cell, task="").key
+def key_of(entry: SuiteEntry) -> CellKey | None:
+    """Return the identity of an entry's cell, if it has one."""
+    return None if entry.cell is None else cell_key(entry.experiment, entry.environment, entry.namespace, entry.cell)
 
 
-def _stored_cell(state: ClusterState, entry: SuiteEntry) -> StoredCell | None:
-    key = _cell_key(entry)
+def stored_cell(state: ClusterState, entry: SuiteEntry) -> StoredCell | None:
+    """Return what the cluster has stored of an entry's cell, if anything."""
+    key = key_of(entry)
     return None if key is None else state.cells.get(key)
-
-
-def _summary(state: ClusterState, task: str) -> FinishedTask | None:
-    return decode_summary(state.finished_tasks[task]) if task in state.finished_tasks else None

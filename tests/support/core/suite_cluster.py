@@ -4,7 +4,7 @@ import contextlib
 from collections import defaultdict
 from collections.abc import Callable
 from types import SimpleNamespace
-from typing import Any, NamedTuple, cast
+from typing import Any, Literal, NamedTuple, cast
 
 from msgspec.structs import replace
 
@@ -16,6 +16,7 @@ from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.events import Event, EventType
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cell_definition import CellDefinition
@@ -25,8 +26,12 @@ from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import NoResponseInTime
 from raftchaos.experiments.reasons.steady_state import Confounded, DuringFaults, OtherTasksActive
 from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.experiments.validation.loader import parse_suite
+from raftchaos.faults.results.inventory import ServiceKind
+from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceInstance, ServiceLink, ServiceMap
 from raftchaos.leader.cell_recorder import CellRecorder
 from raftchaos.leader.suite_runner import SuiteRunner, SuiteSupport
 from raftchaos.node.context import PeerContext
@@ -78,6 +83,45 @@ def suite_of(*experiments: str | ResolvedOrchestration, name: str = "weekly", **
     return ResolvedSuite(name, tuple(resolved), **changes)
 
 
+def planned_suite(services: dict[str, Any], name: str = "weekly", **spec: Any) -> ResolvedSuite:
+    """Return the suite of a file. A list stands for a service that has only these dependencies."""
+    fields = {key: {"dependencies": value} if isinstance(value, list) else value for key, value in services.items()}
+    document = {"apiVersion": API_VERSION, "kind": "ChaosSuite", "metadata": {"name": name}}
+    return parse_suite({**document, "spec": {"services": fields, **spec}}, "suite.yaml").suite
+
+
+def system_of(calls: dict[str, list[str]], releases: dict[str, str] | None = None, **link_fields: Any) -> ServiceMap:
+    """Return the map of systemd units on n1, each of which calls some others."""
+    names = dict.fromkeys([*calls, *(name for dependencies in calls.values() for name in dependencies)])
+    instances = (ServiceInstance(node="n1", addresses=(TcpAddress("127.0.0.1", 80),)),)
+    fields = {"protocol": None, "open_connections": 0, "new_connections": 1, **link_fields}
+    return ServiceMap(
+        watched_seconds=5,
+        services=tuple(
+            MappedService(
+                name=name, kind=ServiceKind.UNIT, aliases=(), instances=instances, release=(releases or {}).get(name)
+            )
+            for name in names
+        ),
+        links=tuple(
+            ServiceLink(
+                service=service,
+                nodes=("n1",),
+                dependency=dependency,
+                dependency_kind=DependencyKind.SERVICE,
+                dependency_nodes=("n1",),
+                port=80,
+                addresses=(),
+                **fields,
+            )
+            for service, dependencies in calls.items()
+            for dependency in dependencies
+        ),
+        nodes=(),
+        missing_nodes=(),
+    )
+
+
 class SuiteCluster(StateMachineDriver):
     """A cluster of one node whose leader runs suites."""
 
@@ -86,8 +130,14 @@ class SuiteCluster(StateMachineDriver):
         self.script: dict[str, list[Scripted]] = defaultdict(list)
         """The next results of each experiment. Without one, it passes."""
         self.lookup_errors: dict[str, list[RaftchaosError]] = defaultdict(list)
-        self.comparison: Comparison | Exception = Comparison()
+        self.comparison: Comparison | Literal["watched"] | None = "watched"
+        """The result of comparing a suite with the system, unless it is to follow from `service_map`."""
+        self.service_map: ServiceMap | Exception = system_of({})
+        self.lookups: list[ResolvedOrchestration] = []
+        """The experiments whose targets were looked up."""
         self.warnings = SimpleNamespace(warnings=[], unchecked_nodes=[], unchecked_objectives=[])
+        self.planned_seconds = 1.0
+        """How long the task of a planned cell takes."""
         self.has_reports = True
         self.judged: list[str] = []
         """The tasks for whose records the nodes were asked."""
@@ -146,14 +196,13 @@ class SuiteCluster(StateMachineDriver):
 
     def _new_runner(self) -> SuiteRunner:
         support = SuiteSupport(
-            compare=self._compare,
-            estimate_seconds=lambda experiment: experiment.steps[0].duration_seconds + 2,
+            watch_services=self._watch_services,
             restart_experiment=self._restart_experiment,
             resolve_pods=self._resolve,
             check_targets=self._check_targets,
             ask_for_warnings=self._ask_for_warnings,
         )
-        return SuiteRunner(cast(PeerContext, _Peer(self)), support, acting=lambda: True)
+        return _Runner(self, support)
 
     def _note_submission(self, event: Event) -> None:
         if event.type is EventType.TASK_SUBMITTED:
@@ -198,15 +247,19 @@ class SuiteCluster(StateMachineDriver):
         grounds = Grounds(status=summary.status, verdict=summary.verdict, explanation=summary.explanation)
         return JudgedCell(judgment, grounds)
 
-    async def _compare(self, suite: ResolvedSuite) -> Comparison:
-        if isinstance(self.comparison, Exception):
-            raise self.comparison
-        return self.comparison
+    async def _watch_services(self) -> ServiceMap:
+        if isinstance(self.service_map, Exception):
+            raise self.service_map
+        return self.service_map
 
     async def _resolve(self, experiment: ResolvedOrchestration) -> ResolvedOrchestration:
         if errors := self.lookup_errors[experiment.name]:
             raise errors.pop(0)
-        return experiment
+        self.lookups.append(experiment)
+        if not experiment.services:
+            return experiment
+        # The simulated nodes have no services, so a planned cell gets a step that they can run.
+        return orchestration("parallel", step("one", self.planned_seconds), name=experiment.name, cell=experiment.cell)
 
     async def _check_targets(self, task: str, experiment: ResolvedOrchestration) -> None:
         pass
@@ -216,6 +269,17 @@ class SuiteCluster(StateMachineDriver):
 
     def _restart_experiment(self, state: object, run: SuiteRun, entry: SuiteEntry) -> ResolvedOrchestration:
         return orchestration("parallel", step("one", 1), name=f"restart-{entry.broken_service}")
+
+
+class _Runner(SuiteRunner):
+    """The runner, with the comparison that a test has scripted."""
+
+    def __init__(self, cluster: SuiteCluster, support: SuiteSupport) -> None:
+        super().__init__(cast(PeerContext, _Peer(cluster)), support, acting=lambda: True)
+        self._cluster = cluster
+
+    async def _compare(self, suite: ResolvedSuite) -> Comparison | None:
+        return await super()._compare(suite) if self._cluster.comparison == "watched" else self._cluster.comparison
 
 
 class _Peer:

@@ -20,7 +20,7 @@ from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.suites import StopReason, SuiteCounts, SuiteRunStatus, SystemPart
 from raftchaos.reports import fixes
 from raftchaos.suites.report.summary import summarize
-from raftchaos.suites.runs.outcome import count_cells
+from raftchaos.suites.runs.matrix import count_cells
 
 NOW_MS = 1_799_632_800_000
 WEEK_MS = 7 * 86_400_000

@@ -42,16 +42,20 @@ def test_callers_run_first_and_restarts_last(cluster: SuiteCluster) -> None:
     view = cluster.complete(suite_of(*names))
     assert cluster.started == [CALLER, SLOW, DOWN, "shop-db-restart"]
     assert [cell.experiment for cell in view.cells] == names
-    assert (view.status, view.exit_code, view.counts) == (SuiteRunStatus.FINISHED, 0, SuiteCounts(passed=4))
+    assert (view.status, view.exit_code, view.counts) == (
+        SuiteRunStatus.FINISHED,
+        0,
+        SuiteCounts(passed=4, refreshed=4),
+    )
 
 
 @pytest.mark.parametrize(
     ("result", "acceptance", "exit_code", "counts"),
     [
-        (results.FAILS, None, 1, SuiteCounts(passed=1, failed=1)),
-        (results.FAILS, "known", 0, SuiteCounts(passed=1, accepted=1)),
-        (results.NO_EVIDENCE, "known", 4, SuiteCounts(passed=1, could_not_tell=1)),
-        (results.NOT_APPLICABLE, None, 0, SuiteCounts(passed=1, not_applicable=1)),
+        (results.FAILS, None, 1, SuiteCounts(passed=1, failed=1, refreshed=2)),
+        (results.FAILS, "known", 0, SuiteCounts(passed=1, accepted=1, refreshed=2)),
+        (results.NO_EVIDENCE, "known", 4, SuiteCounts(passed=1, could_not_tell=1, refreshed=2)),
+        (results.NOT_APPLICABLE, None, 0, SuiteCounts(passed=1, not_applicable=1, refreshed=2)),
     ],
 )
 def test_the_exit_code_is_that_of_the_worst_cell(
@@ -84,8 +88,10 @@ def test_a_run_shows_its_progress_its_changes_and_the_earlier_counts(cluster: Su
     assert (progress.done, progress.total, progress.task, progress.experiment) == (0, 2, task, SLOW)
     assert progress.remaining_seconds
     view = cluster.wait()
-    assert view.counts == SuiteCounts(passed=1, failed=1, newly_failed=1, newly_passed=1)
-    assert [(row.id, row.counts) for row in view.earlier_runs] == [("first", SuiteCounts(passed=1, failed=1))]
+    assert view.counts == SuiteCounts(passed=1, failed=1, newly_failed=1, newly_passed=1, refreshed=2)
+    assert [(row.id, row.counts) for row in view.earlier_runs] == [
+        ("first", SuiteCounts(passed=1, failed=1, refreshed=2))
+    ]
 
 
 def test_a_broken_service_blocks_itself_and_its_callers(cluster: SuiteCluster) -> None:
@@ -161,7 +167,7 @@ def test_a_crash_that_the_previous_cell_may_explain_is_repeated(cluster: SuiteCl
     cluster.script[DOWN] = [results.MAY_HAVE_STOPPED, results.FAILS]
     view = cluster.complete(suite_of(SLOW, DOWN, "shop-db-errors"))
     assert cluster.started == [SLOW, DOWN, DOWN, "shop-db-errors"]
-    assert view.counts == SuiteCounts(passed=2, failed=1)
+    assert view.counts == SuiteCounts(passed=2, failed=1, refreshed=3)
 
 
 def test_a_busy_node_is_asked_again_and_a_refused_cell_is_tried_at_the_end(cluster: SuiteCluster) -> None:
@@ -213,13 +219,13 @@ def test_each_new_leader_continues_the_run(cluster: SuiteCluster) -> None:
 def test_what_is_gone_does_not_run(cluster: SuiteCluster) -> None:
     cluster.comparison = Comparison(gone=(SystemPart("mail"), SystemPart("shop", "cache")))
     view = cluster.complete(suite_of(SLOW, "shop-cache-slow", OTHER))
-    assert (cluster.started, view.exit_code, view.counts) == ([SLOW], 4, SuiteCounts(passed=1, gone=2))
+    assert (cluster.started, view.exit_code, view.counts) == ([SLOW], 4, SuiteCounts(passed=1, gone=2, refreshed=1))
 
 
-@pytest.mark.parametrize("comparison", [Comparison((SystemPart("shop", "search"),), 1), OSError("no discovery")])
+@pytest.mark.parametrize("comparison", [Comparison((SystemPart("shop", "search"),), 1), None])
 @pytest.mark.parametrize(("known", "exit_code"), [(None, 0), ((), 4)])
 def test_something_untested_counts_only_for_a_suite_of_the_whole_system(
-    cluster: SuiteCluster, comparison: Comparison | Exception, known: tuple[()] | None, exit_code: int
+    cluster: SuiteCluster, comparison: Comparison | None, known: tuple[()] | None, exit_code: int
 ) -> None:
     cluster.comparison = comparison
     assert cluster.complete(suite_of(SLOW, known=known)).exit_code == exit_code
@@ -238,20 +244,24 @@ def test_a_resumed_run_keeps_the_unchanged_results_whatever_its_name(cluster: Su
 
 
 def test_a_kept_pass_does_not_hide_that_its_service_is_gone(cluster: SuiteCluster) -> None:
-    cluster.complete(suite_of(SLOW, OTHER), "first")
+    suite = suite_of(SLOW, DOWN, OTHER)
+    cluster.script[DOWN] = [results.NO_EVIDENCE]
+    cluster.complete(suite, "first")
     cluster.comparison = Comparison(gone=(SystemPart("mail"),))
-    view = cluster.complete(suite_of(SLOW, OTHER), "second", resume=True)
-    assert (view.exit_code, view.counts, view.kept_count) == (4, SuiteCounts(passed=1, gone=1), 1)
+    view = cluster.complete(suite, "second", resume=True)
+    assert (view.exit_code, view.counts, view.kept_count) == (4, SuiteCounts(passed=2, gone=1, refreshed=2), 1)
     cluster.comparison = Comparison()
-    assert (cluster.complete(suite_of(SLOW, OTHER), resume=True).exit_code, cluster.started) == (0, [])
+    # Keeping every result would give the exit code of an old run.
+    assert (cluster.complete(suite, resume=True).exit_code, cluster.started) == (0, [SLOW, DOWN, OTHER])
 
 
 def test_a_kept_failure_still_counts_if_its_service_is_gone(cluster: SuiteCluster) -> None:
     cluster.script[OTHER] = [results.FAILS]
-    cluster.complete(suite_of(OTHER), "first")
+    cluster.script[SLOW] = [results.NO_EVIDENCE]
+    cluster.complete(suite_of(SLOW, OTHER), "first")
     cluster.comparison = Comparison(gone=(SystemPart("mail"),))
-    view = cluster.complete(suite_of(OTHER), resume=True)
-    assert (view.exit_code, view.counts) == (1, SuiteCounts(failed=1))
+    view = cluster.complete(suite_of(SLOW, OTHER), resume=True)
+    assert (view.exit_code, view.counts) == (1, SuiteCounts(passed=1, failed=1, refreshed=2))
 
 
 def test_without_an_earlier_run_all_experiments_run(cluster: SuiteCluster) -> None:
@@ -291,7 +301,7 @@ def test_a_run_with_a_window_begins_with_what_has_changed_or_waited_longest(clus
 
 
 def test_a_cell_that_does_not_fit_into_the_window_is_left_for_the_next_run(cluster: SuiteCluster) -> None:
-    suite = suite_of(cell_experiment(SLOW, seconds=30), cell_experiment(DOWN, seconds=30), OTHER, window_seconds=60)
+    suite = suite_of(cell_experiment(SLOW, seconds=20), cell_experiment(DOWN, seconds=20), OTHER, window_seconds=60)
     view = cluster.complete(suite, "first")
     assert (cluster.started, view.stop_reason, view.exit_code) == ([SLOW, OTHER], StopReason.OUT_OF_TIME, 4)
     cluster.complete(suite)
@@ -365,7 +375,7 @@ def test_a_freeze_lets_the_current_task_end_and_stops_the_run(cluster: SuiteClus
     current_task(cluster)
     cluster.must(c.AddFreeze(Freeze("sale", 0, cluster.now_ms + 3_600_000, "")))
     view = cluster.wait()
-    assert (view.stop_reason, view.counts) == (StopReason.FROZEN, SuiteCounts(passed=1, not_run=1))
+    assert (view.stop_reason, view.counts) == (StopReason.FROZEN, SuiteCounts(passed=1, not_run=1, refreshed=1))
 
 
 def test_the_tasks_are_those_of_the_owner_and_end_with_the_owners_token(cluster: SuiteCluster) -> None:

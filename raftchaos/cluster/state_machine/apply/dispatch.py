@@ -95,6 +95,7 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.CancelSuiteRun: suite_runs.cancel_suite_run,
     commands.BeginSuiteRun: suite_runs.begin_suite_run,
     commands.StartSuiteTask: suite_runs.start_suite_task,
+    commands.CancelSuiteTask: suite_runs.cancel_suite_task,
     commands.RefuseSuiteTask: suite_runs.refuse_suite_task,
     commands.RecordSuiteResult: suite_runs.record_suite_result,
     commands.StopSuiteRun: suite_runs.stop_suite_run,

@@ -1,11 +1,13 @@
 """Handlers for the life cycle of a suite run.
 
 The leader chooses what a run does next. These handlers enforce what must hold whatever it proposes: one task at a time,
-each attempt once, and no task after a stop, outside the time window, or without the lease or the owner's token.
+each attempt once, and no task after a stop, outside the time window, from an earlier version of the suite, or without
+the lease or the owner's token.
 
 A run that ends early is first *stopped*, and finishes once the result of its last task has been recorded.
 """
 
+from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -19,6 +21,7 @@ from raftchaos.cluster.state.suite_runs import (
     MAX_FINISHED_SUITE_RUNS,
     MAX_FINISHED_SUITE_RUNS_BYTES,
     MAX_KEPT_RUNS_OF_SUITE,
+    MAX_NEW_ENTRY_BYTES,
     MAX_RESULT_BYTES,
     MAX_UNFINISHED_SUITE_RUNS,
     Attempt,
@@ -39,11 +42,15 @@ from raftchaos.common.events import EventType
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.records.record import pack, to_plain
 from raftchaos.common.text import join_names, shorten_message
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.schedules import SuiteSchedule
+from raftchaos.experiments.suite_plan import SuitePlan
 from raftchaos.experiments.suites import ResolvedSuite, StopReason, SuiteRunStatus
 
 _RESERVATION_BYTES: Final = 24
 """The size of the field `reserved_bytes`, which the size that it holds must include."""
+_RESERVATION_SLACK_BYTES: Final = 128
+"""The growth of a run's own numbers since its space was reserved, for which the reservation has a margin."""
 
 
 class ScheduledStart(NamedTuple):
@@ -67,7 +74,8 @@ def submit_suite_run(
     if refusal := _check_submission(transaction, suite):
         return refusal
     run = _new_run(transaction, command, scheduled)
-    run = replace(run, reserved_bytes=suite_space.max_run_bytes(run))
+    max_bytes = suite_space.max_run_bytes_before_0_6 if transaction.context.is_before_0_6 else suite_space.max_run_bytes
+    run = replace(run, reserved_bytes=max_bytes(run))
     free_bytes = admission.free_bytes(transaction.base)
     if run.reserved_bytes > free_bytes:
         return results.refuse(
@@ -122,12 +130,9 @@ def _new_run(transaction: Transaction, command: commands.SubmitSuiteRun, schedul
         name=suite.name,
         submitted_ms=now_ms,
         suite=suite,
-        entries=tuple(
-            SuiteEntry(experiment.name, experiment.environment, experiment.namespace, experiment.cell)
-            for experiment in suite.experiments
-        ),
+        entries=tuple(map(_new_entry, suite.experiments)),
         options=command.options,
-        covers_system=suite.known is not None,
+        covers_system=suite.covers_system,
         is_scheduled=scheduled is not None,
         heeds_warnings=scheduled is not None and not scheduled.schedule.run_despite_warnings,
         owner=owner.name,
@@ -135,6 +140,46 @@ def _new_run(transaction: Transaction, command: commands.SubmitSuiteRun, schedul
         window_ends_ms=None if suite.window_seconds is None else window_begins_ms + int(1000 * suite.window_seconds),
         renewed_ms=now_ms,
     )
+
+
+def _new_entry(experiment: ResolvedOrchestration) -> SuiteEntry:
+    return SuiteEntry(experiment.name, experiment.environment, experiment.namespace, experiment.cell)
+
+
+def with_saved_suite(run: SuiteRun, suite: ResolvedSuite) -> SuiteRun:
+    """Return an unfinished run that follows a new version of its suite, with the space that it then needs.
+
+    The run keeps what it has attempted. A shorter window holds at once, but a longer one only from the next run on.
+    """
+    begun = {entry.experiment: entry for entry in run.entries if entry.attempts or entry.result is not None}
+    entries = {experiment.name: _new_entry(experiment) for experiment in suite.experiments} | begun
+    window_ends_ms = run.window_ends_ms
+    if suite.window_seconds is not None:
+        latest_end_ms = run.submitted_ms + int(1000 * suite.window_seconds)
+        window_ends_ms = min(window_ends_ms or latest_end_ms, latest_end_ms)
+    changed = replace(
+        run,
+        suite=suite,
+        entries=tuple(entries.values()),
+        covers_system=suite.covers_system,
+        window_ends_ms=window_ends_ms,
+        revision=run.revision + 1,
+    )
+    return replace(changed, reserved_bytes=suite_space.max_run_bytes(changed))
+
+
+def _put_run(transaction: Transaction, run: SuiteRun) -> None:
+    """Store a run that has no task, and reserve the space for its next attempt as far as that is free."""
+    if not transaction.context.is_before_0_6:
+        available_bytes = run.reserved_bytes + admission.free_bytes(transaction.base)
+        run = replace(run, reserved_bytes=min(suite_space.max_run_bytes(run), available_bytes))
+    transaction.suite_runs.put(run.id, run)
+
+
+def _lacks_space(transaction: Transaction, run: SuiteRun) -> bool:
+    """Return whether the space for a run's next attempt could not be reserved."""
+    needed_bytes = suite_space.max_run_bytes(run) - _RESERVATION_SLACK_BYTES
+    return not transaction.context.is_before_0_6 and run.reserved_bytes < needed_bytes
 
 
 def renew_suite_run(transaction: Transaction, command: commands.RenewSuiteRun) -> CommandResult:
@@ -165,6 +210,17 @@ def stop_suite_run(transaction: Transaction, command: commands.StopSuiteRun) -> 
     return results.ok(suiteRun=run.id)
 
 
+def cancel_suite_task(transaction: Transaction, command: commands.CancelSuiteTask) -> CommandResult:
+    """Cancel a run's current task at the leader's request."""
+    run = transaction.suite_runs.get(command.id)
+    if run is None:
+        return _run_not_found(command.id)
+    if run.current_task != command.task:
+        return results.refuse(results.CONFLICT, f"the task {results.quoted(command.task)} is not that of {run.id}")
+    _cancel_current_task(transaction, run, command.message)
+    return results.ok(suiteRun=run.id)
+
+
 def stop(transaction: Transaction, run: SuiteRun, reason: StopReason) -> None:
     """Let a run start no further task. The first reason is kept."""
     if run.stop_reason is None:
@@ -189,36 +245,49 @@ def begin_suite_run(transaction: Transaction, command: commands.BeginSuiteRun) -
         return _run_not_found(command.id)
     if run.status is not SuiteRunStatus.PENDING or run.id != next(iter(transaction.suite_runs)):
         return results.refuse(results.CONFLICT, f"the run {run.id} is {run.status}, or it is not its turn")
+    if command.revision != run.revision:
+        return _suite_has_changed(run)
     if len(command.histories) != len(run.entries) or len(pack(command.comparison)) > MAX_COMPARISON_BYTES:
         return results.refuse(results.USAGE, f"the histories do not match {run.id}, or its comparison is too large")
     resumed = None if command.resumed_run is None else transaction.finished_suite_runs.get(command.resumed_run)
-    kept_by_name = {kept.experiment: kept for kept in command.kept}
-    entries = []
-    for entry, history in zip(run.entries, command.histories, strict=True):
-        entry = replace(entry, history=history)
-        if resumed is not None and entry.experiment in kept_by_name:
-            entry = _with_kept_result(entry, resumed, kept_by_name[entry.experiment])
-        entries.append(entry)
+    entries = {
+        entry.experiment: replace(entry, history=history)
+        for entry, history in zip(run.entries, command.histories, strict=True)
+    }
+    if resumed is not None:
+        with_kept = entries | _kept_entries(entries, resumed, command.kept)
+        growth_bytes = len(pack(tuple(with_kept.values()))) - len(pack(tuple(entries.values())))
+        if transaction.context.is_before_0_6 or growth_bytes <= admission.free_bytes(transaction.base):
+            entries = with_kept
     now_ms = transaction.context.wall_ms
     begun = replace(
         run,
-        entries=tuple(entries),
+        entries=tuple(entries.values()),
         comparison=command.comparison,
         resumed_run=None if resumed is None else resumed.id,
         began_ms=now_ms,
         idle_since_ms=now_ms,
     )
-    transaction.suite_runs.put(run.id, begun)
+    _put_run(transaction, begun)
     return results.ok(suiteRun=run.id)
 
 
-def _with_kept_result(entry: SuiteEntry, resumed: SuiteRun, kept: KeptResult) -> SuiteEntry:
-    source = resumed.entry(entry.experiment)
-    if source is None or source.result is None:
-        return entry
-    broken_service = source.result.broken_service if kept.is_still_broken else None
-    result = replace(source.result, should_repeat=kept.should_repeat, broken_service=broken_service)
-    return replace(entry, result=result, history=replace(entry.history, earlier=source.history.earlier))
+def _kept_entries(
+    entries: Mapping[str, SuiteEntry], resumed: SuiteRun, kept_results: Iterable[KeptResult]
+) -> dict[str, SuiteEntry]:
+    sources = {source.experiment: source for source in resumed.entries}
+    kept_entries = {}
+    for kept in kept_results:
+        source = sources.get(kept.experiment)
+        if source is None or source.result is None:
+            continue
+        planned = SuiteEntry(source.experiment, source.environment, source.namespace, source.cell)
+        entry = entries.get(kept.experiment, planned)
+        broken_service = source.result.broken_service if kept.is_still_broken else None
+        result = replace(source.result, should_repeat=kept.should_repeat, broken_service=broken_service)
+        history = replace(entry.history, earlier=source.history.earlier)
+        kept_entries[kept.experiment] = replace(entry, result=result, history=history)
+    return kept_entries
 
 
 def start_suite_task(transaction: Transaction, command: commands.StartSuiteTask) -> CommandResult:
@@ -229,8 +298,10 @@ def start_suite_task(transaction: Transaction, command: commands.StartSuiteTask)
     run = transaction.suite_runs.get(command.id)
     if run is None:
         return _run_not_found(command.id)
+    if command.revision != run.revision:
+        return _suite_has_changed(run)
     attempt = command.attempt
-    entry = _entry_that_is_due(run, attempt)
+    entry = _entry_that_is_due(run, attempt, command.entry)
     if entry is None:
         return _not_due(run)
     now_ms = transaction.context.wall_ms
@@ -250,7 +321,7 @@ def start_suite_task(transaction: Transaction, command: commands.StartSuiteTask)
         return {**result, "cannotStart": True}
     if not attempt.is_restart:
         entry = replace(entry, attempts=attempt.number, refusal=None)
-    _put_entry(transaction, replace(run, current=attempt), entry)
+    transaction.suite_runs.put(run.id, _with_entry(replace(run, current=attempt), entry))
     return results.ok(suiteRun=run.id, task=task_id)
 
 
@@ -262,7 +333,7 @@ def _reason_to_stop(transaction: Transaction, run: SuiteRun) -> StopReason | Non
         return StopReason.TOKEN_INVALID
     if admission.check_freezes(transaction.base, now_ms):
         return StopReason.FROZEN
-    return None
+    return StopReason.STATE_FULL if _lacks_space(transaction, run) else None
 
 
 def refuse_suite_task(transaction: Transaction, command: commands.RefuseSuiteTask) -> CommandResult:
@@ -270,22 +341,39 @@ def refuse_suite_task(transaction: Transaction, command: commands.RefuseSuiteTas
     run = transaction.suite_runs.get(command.id)
     if run is None:
         return _run_not_found(command.id)
-    entry = _entry_that_is_due(run, command.attempt)
+    if command.revision != run.revision:
+        return _suite_has_changed(run)
+    entry = _entry_that_is_due(run, command.attempt, command.entry)
     if entry is None:
         return _not_due(run)
+    if _lacks_space(transaction, run):
+        stop(transaction, run, StopReason.STATE_FULL)
+        return results.ok(suiteRun=run.id, stopped=str(StopReason.STATE_FULL))
     if command.attempt.is_restart:
         refusal = shorten_message(command.reason, suite_space.MAX_RESTART_REFUSAL_BYTES)
         entry = _with_restart(entry, refusal=refusal)
     else:
         refusal = shorten_message(command.reason, limits.MAX_REASON_LENGTH)
         entry = replace(entry, attempts=command.attempt.number, refusal=refusal)
-    _put_entry(transaction, run, entry)
+    _put_run(transaction, _with_entry(run, entry))
     return results.ok(suiteRun=run.id)
 
 
-def _entry_that_is_due(run: SuiteRun, attempt: Attempt) -> SuiteEntry | None:
-    """Return the entry of an attempt if the run may make that attempt now, and otherwise None."""
+def _entry_that_is_due(run: SuiteRun, attempt: Attempt, planned: SuiteEntry | None) -> SuiteEntry | None:
+    """Return the entry of an attempt if the run may make that attempt now, and otherwise None.
+
+    Args:
+        planned: The entry as the leader sees it. Only its description counts, and not what has become of it.
+    """
     entry = run.entry(attempt.experiment)
+    if planned is not None and not attempt.is_restart:
+        description = SuiteEntry(
+            attempt.experiment, planned.environment, planned.namespace, planned.cell, planned.history
+        )
+        if len(pack(description)) > MAX_NEW_ENTRY_BYTES:
+            return None
+        past = entry or description
+        entry = replace(description, attempts=past.attempts, result=past.result, restarts=past.restarts)
     if entry is None or run.suite is None or run.status is not SuiteRunStatus.RUNNING or run.current is not None:
         return None
     if not attempt.is_restart:
@@ -310,7 +398,7 @@ def record_suite_result(transaction: Transaction, command: commands.RecordSuiteR
         entry = _with_restart(entry, task=result.task, has_succeeded=result.exit_code == 0)
     else:
         entry = replace(entry, result=result)
-    _put_entry(transaction, replace(run, current=None, idle_since_ms=transaction.context.wall_ms), entry)
+    _put_run(transaction, _with_entry(replace(run, current=None, idle_since_ms=transaction.context.wall_ms), entry))
     return results.ok(suiteRun=run.id)
 
 
@@ -321,9 +409,9 @@ def _with_restart(
     return replace(entry, restarts=(*entry.restarts, ServiceRestart(entry.result.task, task, has_succeeded, refusal)))
 
 
-def _put_entry(transaction: Transaction, run: SuiteRun, entry: SuiteEntry) -> None:
-    entries = tuple(entry if other.experiment == entry.experiment else other for other in run.entries)
-    transaction.suite_runs.put(run.id, replace(run, entries=entries))
+def _with_entry(run: SuiteRun, entry: SuiteEntry) -> SuiteRun:
+    entries = {other.experiment: other for other in run.entries} | {entry.experiment: entry}
+    return replace(run, entries=tuple(entries.values()))
 
 
 def finish_suite_run(transaction: Transaction, command: commands.FinishSuiteRun) -> CommandResult:
@@ -333,9 +421,14 @@ def finish_suite_run(transaction: Transaction, command: commands.FinishSuiteRun)
         return _run_not_found(command.id)
     if run.current is not None or run.status is SuiteRunStatus.PENDING or run.stop_reason is not command.stop_reason:
         return results.refuse(results.CONFLICT, f"the run {run.id} is {run.status} and has not ended")
+    if command.revision != run.revision:
+        return _suite_has_changed(run)
+    excluded = set(command.excluded)
     finished = replace(
         run,
         suite=None,
+        plan=None if run.suite is None or run.suite.plan == SuitePlan() else run.suite.plan,
+        entries=tuple(replace(each, is_excluded=True) if each.experiment in excluded else each for each in run.entries),
         options=SuiteRunOptions(run.options.is_attended, run.options.resume),
         ended_ms=transaction.context.wall_ms,
         outcome=command.outcome,
@@ -361,18 +454,25 @@ def _trim_history(transaction: Transaction, suite_name: str) -> None:
     history = transaction.finished_suite_runs
     for run in [run for run in history.values() if run.name == suite_name][:-MAX_KEPT_RUNS_OF_SUITE]:
         history.drop(run.id)
+    for run in [run for run in history.values() if run.name == suite_name][:-1]:
+        if run.plan is not None:
+            _put_finished(transaction, replace(run, plan=None))
     while len(history) > MAX_FINISHED_SUITE_RUNS:
         history.drop(next(iter(history)))
     latest_ids = set({run.name: run.id for run in history.values()}.values())
     for run in sorted(list(history.values())[:-1], key=lambda run: run.id in latest_ids):
         if sum(kept.reserved_bytes for kept in history.values()) <= MAX_FINISHED_SUITE_RUNS_BYTES:
             return
-        if run.entries:
-            _put_finished(transaction, replace(run, entries=(), comparison=None))
+        if run.entries or run.plan is not None:
+            _put_finished(transaction, replace(run, entries=(), comparison=None, plan=None))
 
 
 def _result_for_known_run(transaction: Transaction, run_id: str) -> CommandResult:
     return _run_not_found(run_id) if transaction.base.find_suite_run(run_id) is None else results.ok(suiteRun=run_id)
+
+
+def _suite_has_changed(run: SuiteRun) -> CommandResult:
+    return results.refuse(results.CONFLICT, f"the suite of the run {run.id} has been saved meanwhile")
 
 
 def _not_due(run: SuiteRun) -> CommandResult:

@@ -18,7 +18,7 @@ from raftchaos.experiments.suites import SavedSuite
 
 
 def save_suite(transaction: Transaction, command: commands.SaveSuite) -> CommandResult:
-    """Add or replace a suite. A suite of the same name keeps its firings."""
+    """Add or replace a suite. A suite of the same name keeps its firings and its suspension, and its runs follow."""
     caller = transaction.context.caller
     saved = replace(command.saved, saved_by=caller.name if caller else "")
     existing = transaction.suites.get(saved.name)
@@ -29,14 +29,22 @@ def save_suite(transaction: Transaction, command: commands.SaveSuite) -> Command
         if earlier is None and not schedule.next_due_ms:
             return schedules.never_due(saved.name)
         firings = schedules.trim_firings(transaction, earlier.firings if earlier else (), schedule.history_limit)
-        schedule = replace(schedule, name=saved.name, firings=firings)
+        stays_suspended = earlier is not None and earlier.suspended and not transaction.context.is_before_0_6
+        schedule = replace(schedule, name=saved.name, firings=firings, suspended=schedule.suspended or stays_suspended)
         saved = replace(saved, schedule=schedules.rescheduled(transaction, schedule, schedule.next_due_ms, caller))
     extra_bytes = suite_space.max_saved_bytes(saved) - (suite_space.max_saved_bytes(existing) if existing else 0)
+    runs = [run for run in transaction.suite_runs.values() if run.name == saved.name and run.suite != saved.suite]
+    changed_runs = (
+        [] if transaction.context.is_before_0_6 else [suite_runs.with_saved_suite(run, saved.suite) for run in runs]
+    )
+    extra_bytes += sum(run.reserved_bytes - transaction.suite_runs[run.id].reserved_bytes for run in changed_runs)
     if extra_bytes > admission.free_bytes(transaction.base):
         return results.refuse(
             results.REFUSED, f"the replicated state has no space for the suite ({extra_bytes} more bytes)"
         )
     transaction.suites.put(saved.name, saved)
+    for run in changed_runs:
+        transaction.suite_runs.put(run.id, run)
     return results.ok(suite=saved.name)
 
 

@@ -175,7 +175,7 @@ def test_the_end_of_a_run_is_a_notice(cluster: SuiteCluster) -> None:
     cluster.must(cluster.registration("n1", notifiers=["chat"]))
     cluster.complete(suite_of(SLOW))
     [notice] = [notice for notice in cluster.state.notices.values() if notice.kind == NoticeKind.SUITE_RUN_ENDED]
-    assert (notice.suite_run.id, notice.suite_run.outcome) == (RUN, SuiteOutcome(SuiteCounts(passed=1), 0))
+    assert (notice.suite_run.id, notice.suite_run.outcome) == (RUN, SuiteOutcome(SuiteCounts(passed=1, refreshed=1), 0))
 
 
 def test_a_snapshot_holds_the_suites_and_the_order_of_the_runs(cluster: SuiteCluster) -> None:
