@@ -30,7 +30,7 @@ from raftchaos.api.handlers import (
     reports,
     scenarios,
     schedules,
-    suite_proposal,
+    suite_plans,
     suite_reports,
     suites,
     temporary_proxies,
@@ -41,12 +41,12 @@ from raftchaos.client.messages import cluster, faults
 from raftchaos.client.messages import objectives as objective_types
 from raftchaos.client.messages import scenarios as scenario_types
 from raftchaos.client.messages import schedules as schedule_types
+from raftchaos.client.messages import suite_plans as plan_types
 from raftchaos.client.messages import suites as suite_types
 from raftchaos.client.messages.audit import AuditTrail
 from raftchaos.client.messages.autopilot import AutopilotBody, AutopilotView, RejoinBody, RejoinResponse
 from raftchaos.client.messages.matrix import Matrix
 from raftchaos.client.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
-from raftchaos.client.messages.suite_proposal import SuiteProposal, SuiteProposalBody
 from raftchaos.client.messages.temporary_proxies import OwnedProxies, TemporaryProxyBody, UpstreamBody
 from raftchaos.common import limits
 from raftchaos.common.identity.roles import Role
@@ -72,6 +72,7 @@ _STATUS_QUERY: Final = {
 }
 _SUITE_RUNS_QUERY: Final = {"suite": "only the runs of the suite with this name", **_CONSISTENCY_QUERY}
 _SUITE_REPORT_QUERY: Final = {"format": "html (default), markdown, junit or json", **_CONSISTENCY_QUERY}
+_SUITE_PLAN_QUERY: Final = {"cell": "also return the experiment of the cell with this name", **_CONSISTENCY_QUERY}
 _LIMIT_QUERY: Final = {"limit": f"the maximum number of results, 1 to {limits.MAX_PAGE_SIZE}"}
 _PAGE_QUERY: Final = {
     **_LIMIT_QUERY,
@@ -203,6 +204,39 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("GET", "/suites", Role.VIEWER, suites.suites, suite_types.Suites, query=_CONSISTENCY_QUERY),
     _api("POST", "/suites", Role.OPERATOR, suites.save, suite_types.SuiteView, body=suite_types.SaveSuiteBody),
     _api("GET", "/suites/{name}", Role.VIEWER, suites.suite, suite_types.SuiteView, query=_CONSISTENCY_QUERY),
+    _api(
+        "GET",
+        "/suites/{name}/document",
+        Role.VIEWER,
+        suites.document,
+        suite_types.SuiteDocument,
+        query=_CONSISTENCY_QUERY,
+    ),
+    _api("GET", "/suites/{name}/matrix", Role.VIEWER, suites.matrix, suite_types.SuiteMatrix, query=_CONSISTENCY_QUERY),
+    _api(
+        "GET",
+        "/suites/{name}/report",
+        Role.VIEWER,
+        suite_reports.matrix_report,
+        query=_SUITE_REPORT_QUERY,
+        media_type="text/html",
+    ),
+    _api(
+        "GET",
+        "/suites/{name}/plan",
+        Role.VIEWER,
+        suite_plans.plan_saved_suite,
+        plan_types.SuitePlanView,
+        query=_SUITE_PLAN_QUERY,
+    ),
+    _api(
+        "POST",
+        "/suite-plans",
+        Role.OPERATOR,
+        suite_plans.plan_document,
+        plan_types.SuitePlanView,
+        body=plan_types.SuitePlanBody,
+    ),
     _api("POST", "/suites/{name}/suspend", Role.OPERATOR, suites.suspend, suite_types.SuiteView),
     _api("POST", "/suites/{name}/resume", Role.OPERATOR, suites.resume, suite_types.SuiteView),
     _api(
@@ -271,7 +305,20 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("GET", "/discovery", Role.OPERATOR, discovery.service_map, ServiceMap, query=_DISCOVERY_QUERY),
     _api("GET", "/discovery/node", Role.OPERATOR, discovery.node_inventory, NodeInventory, query=_DISCOVERY_QUERY),
     _api(
-        "POST", "/discovery/suite", Role.OPERATOR, suite_proposal.propose_suite, SuiteProposal, body=SuiteProposalBody
+        "POST",
+        "/discovery/watch",
+        Role.OPERATOR,
+        discovery.watch,
+        plan_types.WatchedServices,
+        body=plan_types.WatchBody,
+    ),
+    _api(
+        "POST",
+        "/discovery/suite",
+        Role.OPERATOR,
+        suite_plans.propose_suite,
+        plan_types.SuiteProposal,
+        body=plan_types.SuiteProposalBody,
     ),
     _api("GET", "/matrix", Role.VIEWER, matrix.matrix, Matrix, query=_CONSISTENCY_QUERY),
     _api("GET", "/events", Role.VIEWER, events.events, query=_EVENTS_QUERY, media_type="text/event-stream"),

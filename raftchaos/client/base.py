@@ -20,6 +20,8 @@ Json = dict[str, Any]
 
 READ_TIMEOUT_SECONDS = 2.5
 """The timeout of a GET request to one peer. Even a linearizable read takes at most two seconds."""
+WATCH_RESPONSE_SECONDS = 20.0
+"""The time that a peer gets after it has watched the running system. It may have to wait for a silent node."""
 OWN_STATUS_QUERY = {"otherNodes": "false"}
 """The query for a status that the peer returns without asking other nodes."""
 
@@ -103,6 +105,13 @@ class ClientBase:
         timeout = self._transport.timeout + self._validation_timeout
         response: A = await self._transport.call(request, timeout=timeout, attempt_timeout=attempt_timeout)
         return response
+
+    async def _post_watching[A: ApiResponse](
+        self, path: str, response_type: type[A], body: ApiRequestBody, watch_seconds: float
+    ) -> A:
+        """Send a POST request for which the peer may validate a document, and watch the running system."""
+        attempt_timeout = watch_seconds + WATCH_RESPONSE_SECONDS + self._validation_timeout
+        return await self._post(path, response_type, body, attempt_timeout=attempt_timeout)
 
     async def _delete[A: ApiResponse](
         self, path: str, response_type: type[A], *, peer: str | None = None, attempt_timeout: float | None = None

@@ -1,15 +1,11 @@
 """The client's methods for the discovery of services and their dependencies."""
 
-from typing import Final
-
-from raftchaos.client.base import OWN_STATUS_QUERY, ClientBase
+from raftchaos.client.base import OWN_STATUS_QUERY, WATCH_RESPONSE_SECONDS, ClientBase
 from raftchaos.client.messages.cluster import ClusterStatus
 from raftchaos.client.messages.matrix import Matrix
 from raftchaos.client.transport import PREFIX, ApiRequest
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, ServiceMap
-
-_RESPONSE_TIMEOUT_SECONDS: Final = 20.0
-"""The time that a peer gets after the watch. It may have to wait for a silent node."""
+lazy from raftchaos.client.messages.suite_plans import WatchBody, WatchedServices
 
 
 class DiscoveryCalls(ClientBase):
@@ -24,9 +20,13 @@ class DiscoveryCalls(ClientBase):
             # A frozen peer would use up the whole timeout. The transport prefers the peer that answers this request.
             await self._get("/status", ClusterStatus, OWN_STATUS_QUERY)
         request = ApiRequest("GET", f"{PREFIX}/discovery", {"seconds": str(seconds)}, response_type=ServiceMap)
-        timeout = seconds + _RESPONSE_TIMEOUT_SECONDS
+        timeout = seconds + WATCH_RESPONSE_SECONDS
         service_map: ServiceMap = await self._transport.call(request, timeout=timeout, attempt_timeout=timeout)
         return service_map
+
+    async def watch_services(self, seconds: int = DEFAULT_WATCH_SECONDS) -> WatchedServices:
+        """Watch as `discover` does, and add the result to what the cluster remembers, from which suites are planned."""
+        return await self._post_watching("/discovery/watch", WatchedServices, WatchBody(seconds=seconds), seconds)
 
     async def matrix(self) -> Matrix:
         """Return the latest results of each service under each fault at each of its dependencies."""

@@ -5,12 +5,17 @@ from typing import Any, Final
 
 from raftchaos.client.base import ClientBase, path_segment, random_id
 from raftchaos.client.messages.cluster import RemovalResponse
-from raftchaos.client.transport import PREFIX, ApiRequest
+from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS, PREFIX, ApiRequest
 from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.common.schema.api_body import ApiResponse
+from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS
+lazy from raftchaos.client.messages.suite_plans import SuitePlanBody, SuitePlanView, SuiteProposal, SuiteProposalBody
 lazy from raftchaos.client.messages.suites import (
     CancelSuiteRunBody,
     SaveSuiteBody,
     StartSuiteBody,
+    SuiteDocument,
+    SuiteMatrix,
     SuiteRunBody,
     SuiteRunRow,
     SuiteRuns,
@@ -18,35 +23,81 @@ lazy from raftchaos.client.messages.suites import (
     Suites,
     SuiteView,
 )
+lazy from raftchaos.faults.spec.traffic_access import Consent
 
 # The methods import these when they are called, because `status` and `halt` need none of them and must start quickly.
 
 _REPORT_TIMEOUT_SECONDS: Final = 60.0
 """A peer may collect the details of the tasks for 15 s, and then has to render them."""
+_PLAN_TIMEOUT_SECONDS: Final = 20.0
+"""A busy peer may need several seconds to plan thousands of cells."""
 
 
 class SuiteCalls(ClientBase):
     """The methods of `Client` for suites. They raise NotFound for an unknown suite or run."""
 
     async def save_suite(
-        self, document: Mapping[str, Any], *, impersonation: Impersonation | None = None, may_replace: bool = False
+        self,
+        document: Mapping[str, Any],
+        *,
+        impersonation: Impersonation | None = None,
+        may_replace: bool = False,
+        replaced_digest: str | None = None,
     ) -> SuiteView:
-        """Save a suite.
+        """Save a suite. If it names a service that the cluster has never seen, the nodes watch for a few seconds first.
 
         Args:
-            document: A parsed `ChaosSuite` document with its experiments.
+            document: A parsed `ChaosSuite` document.
             impersonation: The user on whose behalf the caller saves the suite.
             may_replace: Whether it replaces a different suite of the same name, instead of raising Conflict.
+            replaced_digest: The digest from `suite_document`. The suite replaces only that one, or raises Conflict.
         """
-        return await self._post_document("/suites", SuiteView, SaveSuiteBody(document, impersonation, may_replace))
+        body = SaveSuiteBody(document, impersonation, may_replace, replaced_digest)
+        return await self._post_watching("/suites", SuiteView, body, DEFAULT_WATCH_SECONDS)
 
     async def suites(self) -> tuple[SuiteView, ...]:
         """Return all saved suites, sorted by name."""
-        return (await self._get("/suites", Suites, fresh=True)).suites
+        return (await self._get_planned("/suites", Suites)).suites
 
     async def suite(self, name: str, *, strong: bool = False) -> SuiteView:
         """Return a saved suite with its runs. If `strong` is true, the read is linearizable."""
-        return await self._get(f"/suites/{path_segment(name)}", SuiteView, strong=strong, fresh=True)
+        return await self._get_planned(f"/suites/{path_segment(name)}", SuiteView, strong=strong)
+
+    async def suite_document(self, name: str, *, strong: bool = False) -> SuiteDocument:
+        """Return a saved suite as a ChaosSuite that can be edited, with the digest that `save_suite` takes."""
+        return await self._get(f"/suites/{path_segment(name)}/document", SuiteDocument, strong=strong, fresh=True)
+
+    async def suite_matrix(self, name: str, *, strong: bool = False) -> SuiteRunView | None:
+        """Return the latest result of each cell that a saved suite has now, or None if it has not run."""
+        return (await self._get_planned(f"/suites/{path_segment(name)}/matrix", SuiteMatrix, strong=strong)).matrix
+
+    async def suite_report(self, name: str, form: str = "html") -> str:
+        """Return the report of that standing matrix, in one of the formats of `suite_run_report`."""
+        return await self._get_report(f"/suites/{path_segment(name)}/report", form)
+
+    async def plan_suite(self, suite: str | Mapping[str, Any], *, cell: str | None = None) -> SuitePlanView:
+        """Return the cells of a suite, and what it leaves out. Nothing is watched or changed.
+
+        Args:
+            suite: The name of a saved suite, or a parsed `ChaosSuite` document.
+            cell: The name of a planned cell, whose experiment the result then holds.
+        """
+        if isinstance(suite, str):
+            return await self._get_planned(f"/suites/{path_segment(suite)}/plan", SuitePlanView, {"cell": cell or ""})
+        body = SuitePlanBody(document=suite, cell=cell)
+        return await self._post_document("/suite-plans", SuitePlanView, body, _PLAN_TIMEOUT_SECONDS)
+
+    async def propose_suite(
+        self,
+        document: Mapping[str, Any] | None = None,
+        *,
+        name: str | None = None,
+        allow: Sequence[Consent] = (),
+        seconds: int = DEFAULT_WATCH_SECONDS,
+    ) -> SuiteProposal:
+        """Watch the running system, and return a new suite or `document` with all that is untested added to it."""
+        body = SuiteProposalBody(document=document, name=name, allow=tuple(allow), seconds=seconds)
+        return await self._post_watching("/discovery/suite", SuiteProposal, body, seconds)
 
     async def suspend_suite(self, name: str) -> SuiteView:
         """Suspend the schedule of a suite."""
@@ -86,10 +137,10 @@ class SuiteCalls(ClientBase):
         """Run a suite without saving it. The run waits for any earlier one.
 
         Args:
-            document: A parsed `ChaosSuite` document with its experiments.
+            document: A parsed `ChaosSuite` document.
             run_id: The ID of the run. By default, one is generated from the document's name.
             attended: Whether experiments start only while the caller keeps calling `renew_suite_run`.
-            resume: Whether to keep the results that the latest run of these experiments has reached.
+            resume: Whether to continue the latest run, if that is incomplete and less than a day old.
             repaired: The services that an experiment has left broken, and that work as intended.
             impersonation: The user on whose behalf the caller submits.
 
@@ -107,7 +158,7 @@ class SuiteCalls(ClientBase):
             repaired=tuple(repaired),
             impersonation=impersonation,
         )
-        return await self._post_document("/suite-runs", SuiteRunView, body)
+        return await self._post_watching("/suite-runs", SuiteRunView, body, DEFAULT_WATCH_SECONDS)
 
     async def suite_runs(self, suite: str | None = None) -> tuple[SuiteRunRow, ...]:
         """Return the kept and the unfinished runs of one suite, saved or not, or of all. The newest is first."""
@@ -119,14 +170,7 @@ class SuiteCalls(ClientBase):
 
     async def suite_run_report(self, run_id: str, form: str = "html") -> str:
         """Return the report of a suite run in a format: "html", "markdown", "junit" or "json"."""
-        query = {"format": form, "atLeast": str(self._transport.highest_seen_index)}
-        path = f"{PREFIX}/suite-runs/{path_segment(run_id)}/report"
-        text: str = await self._transport.call(
-            ApiRequest("GET", path, query, text=True),
-            attempt_timeout=_REPORT_TIMEOUT_SECONDS,
-            timeout=_REPORT_TIMEOUT_SECONDS,
-        )
-        return text
+        return await self._get_report(f"/suite-runs/{path_segment(run_id)}/report", form)
 
     async def renew_suite_run(self, run_id: str) -> SuiteRunView:
         """Renew the lease of an attended run, which is due every `SUITE_RENEWAL_SECONDS`, and return the run."""
@@ -139,3 +183,20 @@ class SuiteCalls(ClientBase):
         """
         body = CancelSuiteRunBody(reason, keep_task)
         return await self._post(f"/suite-runs/{path_segment(run_id)}/cancel", SuiteRunView, body)
+
+    async def _get_planned[A: ApiResponse](
+        self, path: str, response_type: type[A], params: Mapping[str, str] | None = None, *, strong: bool = False
+    ) -> A:
+        """Send a GET request for which the peer may have to plan the cells of suites."""
+        return await self._get(
+            path, response_type, params, strong=strong, fresh=True, attempt_timeout=ATTEMPT_TIMEOUT_SECONDS
+        )
+
+    async def _get_report(self, path: str, form: str) -> str:
+        query = {"format": form, "atLeast": str(self._transport.highest_seen_index)}
+        text: str = await self._transport.call(
+            ApiRequest("GET", PREFIX + path, query, text=True),
+            attempt_timeout=_REPORT_TIMEOUT_SECONDS,
+            timeout=_REPORT_TIMEOUT_SECONDS,
+        )
+        return text

@@ -54,6 +54,7 @@ _PRELOADED_PACKAGES: Final = (
 _PRELOADED_MODULES: Final = (
     "raftchaos.leader.planning.dry_run",
     "raftchaos.operator.validation",
+    "raftchaos.suites.planning.submitted_suite",
     "cronsim",
     "difflib",
     "jinja2.debug",

@@ -9,7 +9,7 @@ before the handler runs. The first paragraph of a handler's docstring is publish
 - `mutations` submits and controls tasks, changes the membership and the proxies, and handles emergency stops.
 - `autopilot` shows and changes the autopilot's settings, and lets a peer rejoin.
 - `objectives` lists, saves and removes objectives.
-- `discovery` finds the services of the nodes and their dependencies, and `suite_proposal` makes a suite for them.
+- `discovery` finds the services of the nodes and their dependencies, and `suite_plans` plans suites for them.
 - `schedules` manages schedules and freezes (periods in which no task is accepted).
 - `suites` manages suites and their runs, and `suite_reports` renders the report of a run.
 - `access` manages tokens, client certificates and certificate authorities.

@@ -1,4 +1,4 @@
-"""The handler that renders the report of a suite run, from what the cluster has kept of it."""
+"""The handlers that render the report of a suite run or of a standing matrix, from what the cluster has kept of it."""
 
 import asyncio
 import logging
@@ -10,11 +10,11 @@ from msgspec.structs import replace
 from raftchaos.api.context import Context, compute_view, read_state
 from raftchaos.api.finished_reports import finished_report
 from raftchaos.api.handlers.reports import PAGE_HEADERS
-from raftchaos.api.handlers.suites import find_run_view
+from raftchaos.api.handlers.suites import find_matrix_view, find_run_view
 from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.task_summary import decode_summary
-from raftchaos.common.errors import RaftchaosError, UsageError
+from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
 from raftchaos.common.http_server.fair_queue import WORKER_THREAD_BUDGET
 from raftchaos.common.identity.callers import caller_queue_class
 from raftchaos.reports.formats import FORMATS
@@ -35,14 +35,36 @@ LOGGER = logging.getLogger(__name__)
 
 async def report(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the report of a suite run as a file, with the details of the tasks that are still in the history."""
+    form = _requested_format(request)
+    read = await read_state(context, request)
+    view = await compute_view(find_run_view, read.state, request.match_info["id"], context.now_ms())
+    return await _report_response(context, read.state, view, form, view.id)
+
+
+async def matrix_report(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return the report of a saved suite's standing matrix as a file."""
+    form = _requested_format(request)
+    name = request.match_info["name"]
+    read = await read_state(context, request)
+    view = await compute_view(find_matrix_view, read.state, name, context.now_ms())
+    if view is None:
+        raise NotFound(f"the suite {name} has not run yet", hint=f"start it with `raftchaos suite start {name}`")
+    return await _report_response(context, read.state, view, form, name)
+
+
+def _requested_format(request: web.Request) -> str:
     form = request.query.get("format", "html")
     if form not in FORMATS:
         raise UsageError(f"found format={form[:60]!r} in the query, expected one of {', '.join(FORMATS)}")
-    read = await read_state(context, request)
-    view = await compute_view(find_run_view, read.state, request.match_info["id"], context.now_ms())
-    reports = await _collect_reports(context, read.state, view)
+    return form
+
+
+async def _report_response(
+    context: Context, state: ClusterState, view: SuiteRunView, form: str, file_stem: str
+) -> web.Response:
+    reports = await _collect_reports(context, state, view)
     text = await WORKER_THREAD_BUDGET.run_in_thread(caller_queue_class(), render_suite_run, view, form, reports)
-    headers = {**PAGE_HEADERS, "Content-Disposition": f'attachment; filename="{view.id}{FORMATS[form]}"'}
+    headers = {**PAGE_HEADERS, "Content-Disposition": f'attachment; filename="{file_stem}{FORMATS[form]}"'}
     return web.Response(text=text, content_type=_CONTENT_TYPES[form], headers=headers)
 
 

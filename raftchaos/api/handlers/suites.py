@@ -6,8 +6,15 @@ from aiohttp import web
 from msgspec.structs import replace
 
 from raftchaos.api.context import Context, await_write, compute_view, json_response, read_state
-from raftchaos.api.handlers.mutations import DOCUMENT_SOURCE, complete_probes
+from raftchaos.api.handlers.mutations import complete_probes
 from raftchaos.api.handlers.schedules import describe_timing, upcoming_times
+from raftchaos.api.handlers.suite_plans import (
+    check_plan,
+    complete_suite,
+    find_suite,
+    resolve_suite,
+    validate_suite,
+)
 from raftchaos.api.requests import parse_body, validate_task_id
 from raftchaos.client.messages.cluster import RemovalResponse
 from raftchaos.client.messages.schedules import FiringView
@@ -15,6 +22,8 @@ from raftchaos.client.messages.suites import (
     CancelSuiteRunBody,
     SaveSuiteBody,
     StartSuiteBody,
+    SuiteDocument,
+    SuiteMatrix,
     SuiteRunBody,
     SuiteRuns,
     SuiteRunView,
@@ -25,39 +34,58 @@ from raftchaos.client.messages.suites import (
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import SuiteRunOptions
 from raftchaos.cluster.state_machine import commands
-from raftchaos.common.errors import Conflict, NotFound, UsageError
+from raftchaos.common.errors import Conflict, NotFound
 from raftchaos.common.hints import InspectWith
-from raftchaos.common.identity.callers import CALLER, caller_key
+from raftchaos.common.identity.callers import CALLER
 from raftchaos.common.schema.api_body import EmptyBody
 from raftchaos.experiments.schedules import SuiteSchedule
 from raftchaos.experiments.spec.cron import next_due_ms
-from raftchaos.experiments.suites import SavedSuite
+from raftchaos.experiments.suites import SavedSuite, SuiteCounts, SystemPart
+from raftchaos.experiments.validation.suite_plan import suite_document
+from raftchaos.suites.planning.planner import environments_of
+from raftchaos.suites.planning.suite_cells import suite_cells
 from raftchaos.suites.report.run_view import run_rows, run_view
 
 
 async def suites(context: Context, request: web.Request) -> web.StreamResponse:
     """List the saved suites."""
     read = await read_state(context, request)
-    return json_response(replace(await compute_view(_suites_view, read.state), **read.envelope))
+    return json_response(replace(await compute_view(_suites_view, read.state, context.now_ms()), **read.envelope))
 
 
 async def suite(context: Context, request: web.Request) -> web.StreamResponse:
     """Return a saved suite with its schedule and its runs."""
     read = await read_state(context, request)
-    view = await compute_view(_suite_view, read.state, request.match_info["name"])
+    view = await compute_view(_suite_view, read.state, request.match_info["name"], context.now_ms())
     return json_response(replace(view, **read.envelope))
 
 
+async def document(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return a saved suite as a ChaosSuite that can be edited and saved again."""
+    read = await read_state(context, request)
+    view = await compute_view(_document_view, find_suite(read.state, request.match_info["name"]))
+    return json_response(replace(view, **read.envelope))
+
+
+async def matrix(context: Context, request: web.Request) -> web.StreamResponse:
+    """Return the latest result of each cell that a saved suite has now."""
+    read = await read_state(context, request)
+    view = await compute_view(find_matrix_view, read.state, request.match_info["name"], context.now_ms())
+    return json_response(SuiteMatrix(matrix=view, **read.envelope))
+
+
 async def save(context: Context, request: web.Request) -> web.StreamResponse:
-    """Save a suite. It replaces a different one of the same name only with `mayReplace`."""
+    """Save a suite. It replaces a different one of the same name only with `mayReplace` or `replacedDigest`."""
     body = await parse_body(request, SaveSuiteBody)
-    saved = await _resolve(context, body)
+    submitted = await validate_suite(context, body.document)
+    saved = complete_suite(context.services.state, submitted, body.impersonation)
     # This only reports a wrong name early. Each task looks the objectives up again.
     for experiment in saved.suite.experiments:
         await complete_probes(context, experiment)
-    if not body.may_replace:
-        await await_write(context, context.services.read_barrier())
-        _check_name_is_free(context.services.state.suites.get(saved.name), saved)
+    await check_plan(context, saved.suite)
+    # Somebody else may have saved the suite during a watch.
+    saved = complete_suite(context.services.state, submitted, body.impersonation)
+    _check_replacement(context.services.state.suites.get(saved.name), saved, body)
     if saved.schedule is not None:
         due_ms = next_due_ms(saved.schedule.timing, context.now_ms(), saved.name)
         saved = replace(saved, schedule=replace(saved.schedule, next_due_ms=due_ms))
@@ -86,14 +114,16 @@ async def start(context: Context, request: web.Request) -> web.StreamResponse:
     """Run a saved suite now. Repeating the request with the same id has no effect."""
     body = await parse_body(request, StartSuiteBody)
     await await_write(context, context.services.read_barrier())  # It may just have been saved through another peer.
-    name = _find_suite(context.services.state, request.match_info["name"]).name
+    name = find_suite(context.services.state, request.match_info["name"]).name
     return await _submit(context, commands.StartSavedSuite(_run_id(body, name), name, _options(body)))
 
 
 async def submit_run(context: Context, request: web.Request) -> web.StreamResponse:
     """Run a suite without saving it. Repeating the request with the same id has no effect."""
     body = await parse_body(request, SuiteRunBody)
-    saved = await _resolve(context, body)
+    saved = await resolve_suite(context, body.document, body.impersonation)
+    if context.services.state.find_suite_run(body.id) is None:
+        await check_plan(context, saved.suite)
     return await _submit(context, commands.SubmitSuiteRun(_run_id(body, saved.name), saved.suite, _options(body)))
 
 
@@ -138,15 +168,10 @@ def find_run_view(state: ClusterState, run_id: str, now_ms: int) -> SuiteRunView
     return run_view(state, stored_run, now_ms)
 
 
-async def _resolve(context: Context, body: SaveSuiteBody | SuiteRunBody) -> SavedSuite:
-    if isinstance(body.document, str):
-        raise UsageError(
-            "found text in the field 'document', expected the parsed document as a JSON object",
-            hint="convert the YAML to JSON before sending it",
-        )
-    saved = await context.validator_pool.validate_suite(caller_key(), DOCUMENT_SOURCE, body.document)
-    experiments = tuple(replace(experiment, impersonation=body.impersonation) for experiment in saved.suite.experiments)
-    return replace(saved, suite=replace(saved.suite, experiments=experiments))
+def find_matrix_view(state: ClusterState, name: str, now_ms: int) -> SuiteRunView | None:
+    """Return the standing matrix of a saved suite, or None if it has not run. Raises `NotFound` for an unknown name."""
+    rows = run_rows(state, find_suite(state, name).name)
+    return find_run_view(state, rows[0].id, now_ms) if rows else None
 
 
 def _run_id(body: StartSuiteBody, suite_name: str) -> str:
@@ -166,7 +191,7 @@ async def _submit(context: Context, command: commands.StartSavedSuite | commands
 async def _set_suspended(context: Context, request: web.Request, suspended: bool) -> web.Response:
     await parse_body(request, EmptyBody)
     await await_write(context, context.services.read_barrier())
-    saved = _find_suite(context.services.state, request.match_info["name"])
+    saved = find_suite(context.services.state, request.match_info["name"])
     next_ms = 0 if saved.schedule is None else next_due_ms(saved.schedule.timing, context.now_ms(), saved.name)
     await await_write(context, context.services.execute(commands.SuspendSuite(saved.name, suspended, next_ms)))
     return await _suite_response(context, saved.name)
@@ -174,7 +199,7 @@ async def _set_suspended(context: Context, request: web.Request, suspended: bool
 
 async def _suite_response(context: Context, name: str, *, status: int = 200) -> web.Response:
     envelope = context.envelope_after_write
-    view = await compute_view(_suite_view, context.services.state, name)
+    view = await compute_view(_suite_view, context.services.state, name, context.now_ms())
     return json_response(replace(view, **envelope), status=status)
 
 
@@ -184,8 +209,20 @@ async def _run_response(context: Context, run_id: str, *, status: int = 200) -> 
     return json_response(replace(view, **envelope), status=status)
 
 
-def _check_name_is_free(existing: SavedSuite | None, new: SavedSuite) -> None:
-    if existing is not None and existing.digest != new.digest:
+def _check_replacement(existing: SavedSuite | None, new: SavedSuite, body: SaveSuiteBody) -> None:
+    """Raise `Conflict` unless a request may replace what is saved. A repeated request finds its own suite."""
+    current_digest = None if existing is None else existing.digest
+    if current_digest == new.digest:
+        return
+    if body.replaced_digest is not None:
+        if current_digest != body.replaced_digest:
+            change = "was removed" if existing is None else f"was changed by {existing.saved_by or 'somebody else'}"
+            raise Conflict(
+                f"the suite {new.name} {change} after you had read it",
+                hint="read it again, and repeat your edit",
+                details={"suite": new.name, "digest": current_digest},
+            )
+    elif existing is not None and not body.may_replace:
         owner = f", which {existing.saved_by} has saved" if existing.saved_by else ""
         raise Conflict(
             f"there is already a different suite named {new.name}{owner}",
@@ -194,24 +231,27 @@ def _check_name_is_free(existing: SavedSuite | None, new: SavedSuite) -> None:
         )
 
 
-def _find_suite(state: ClusterState, name: str) -> SavedSuite:
-    if name not in state.suites:
-        raise NotFound(f"there is no suite {name[:100]!r}", hint=InspectWith("raftchaos suite list", "the suites"))
-    return state.suites[name]
+def _document_view(saved: SavedSuite) -> SuiteDocument:
+    return SuiteDocument(document=suite_document(saved), digest=saved.digest)
 
 
-def _suites_view(state: ClusterState) -> Suites:
-    return Suites(suites=tuple(_suite_view(state, name) for name in sorted(state.suites)))
+def _suites_view(state: ClusterState, now_ms: int) -> Suites:
+    return Suites(suites=tuple(_suite_view(state, name, now_ms) for name in sorted(state.suites)))
 
 
-def _suite_view(state: ClusterState, name: str) -> SuiteView:
-    saved = _find_suite(state, name)
-    experiments = saved.suite.experiments
+def _suite_view(state: ClusterState, name: str, now_ms: int) -> SuiteView:
+    saved = find_suite(state, name)
+    cells = suite_cells(saved.suite, state.seen_services, environments_of(state.nodes.values()))
+    links = dict.fromkeys((cell.definition.service, cell.definition.dependency) for cell in cells if cell.definition)
+    rows = run_rows(state, name)
     return SuiteView(
         name=name,
         description=saved.suite.description,
-        experiments=tuple(experiment.name for experiment in experiments),
-        services=tuple(sorted({experiment.cell.service for experiment in experiments if experiment.cell})),
+        experiments=tuple(cell.name for cell in cells),
+        cell_count=len(cells),
+        services=tuple(sorted({service for service, _ in links})),
+        links=tuple(SystemPart(service, dependency) for service, dependency in links),
+        counts=rows[0].counts if rows else SuiteCounts(not_run=len(cells)),
         schedule=None if saved.schedule is None else _schedule_view(state, saved.schedule),
         window_seconds=saved.suite.window_seconds,
         may_restart_services=saved.suite.may_restart_services,

@@ -9,7 +9,7 @@ A class whose name ends in `Body` is a request. The bodies for tasks are in `raf
 - `temporary_proxies` covers the proxies of captured programs.
 - `objectives` covers objectives.
 - `schedules` covers schedules and freezes, and `scenarios` the built-in experiments.
-- `suites` covers suites and their runs, and `suite_summary` what stands above a run's table.
+- `suites` covers suites and their runs, `suite_plans` their cells, and `suite_summary` what stands above a run's table.
 - `access` covers tokens and certificates, and `audit` the audit trail.
 
 The command line imports this package at startup, so it must need no third-party library other than msgspec.

@@ -5,6 +5,7 @@ from typing import Annotated, Any
 from msgspec import Meta
 
 from raftchaos.client.messages.schedules import FiringView
+from raftchaos.client.messages.suite_plans import ChaosSuiteDocument
 from raftchaos.client.messages.suite_summary import SuiteSummary
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Reason
@@ -19,13 +20,6 @@ from raftchaos.experiments.suites import (
 )
 from raftchaos.verdicts.results.tasks import TaskId
 
-_SuiteDocument = Annotated[
-    Any,
-    Meta(
-        description="a ChaosSuite with its experiments",
-        extra_json_schema={"$ref": "#/components/schemas/ChaosSuite"},
-    ),
-]
 _Impersonation = Annotated[
     Impersonation | None, Meta(description="a Kubernetes user, and the namespaces that must not be affected")
 ]
@@ -34,11 +28,13 @@ _Impersonation = Annotated[
 class SaveSuiteBody(ApiRequestBody, frozen=True):
     """A request to save a suite."""
 
-    document: _SuiteDocument
+    document: ChaosSuiteDocument
     impersonation: _Impersonation = None
     """The Kubernetes user on whose behalf all its experiments run."""
     may_replace: Flag = False
     """Whether the suite replaces a different one of the same name. Otherwise, that is a conflict."""
+    replaced_digest: Annotated[str | None, Meta(description="the digest of a suite")] = None
+    """The digest of the suite that the caller has read and edited. Any other saved suite, or none, is a conflict."""
 
 
 class StartSuiteBody(ApiRequestBody, frozen=True, kw_only=True):
@@ -49,7 +45,7 @@ class StartSuiteBody(ApiRequestBody, frozen=True, kw_only=True):
     attended: Flag = False
     """Whether experiments start only while the caller renews the run's lease, which lasts 15 seconds."""
     resume: Flag = False
-    """Whether the unchanged cells that passed or failed in the latest run of these experiments keep their results."""
+    """Whether to continue the latest run, if that is incomplete and less than a day old. Otherwise, all cells run."""
     repaired: Annotated[
         tuple[ServiceName, ...], Meta(max_length=MAX_SUITE_EXPERIMENTS, description="a list of names of services")
     ] = ()
@@ -59,7 +55,7 @@ class StartSuiteBody(ApiRequestBody, frozen=True, kw_only=True):
 class SuiteRunBody(StartSuiteBody, frozen=True, kw_only=True):
     """A request to run a suite without saving it."""
 
-    document: _SuiteDocument
+    document: ChaosSuiteDocument
     """The suite. Its schedule is ignored."""
     impersonation: _Impersonation = None
     """The Kubernetes user on whose behalf all its experiments run."""
@@ -203,9 +199,14 @@ class SuiteView(ApiResponse, frozen=True, kw_only=True):
     name: str
     description: str
     experiments: tuple[str, ...]
-    """The names of its experiments."""
+    """The names of its cells, both the planned and the handwritten ones."""
+    cell_count: int
     services: tuple[str, ...]
     """The sorted names of the services that have cells."""
+    links: tuple[SystemPart, ...]
+    """The links that get faults. A service without a dependency has an instance cut off."""
+    counts: SuiteCounts
+    """Its cells by their latest result."""
     schedule: SuiteScheduleView | None
     window_seconds: float | None
     may_restart_services: bool
@@ -216,6 +217,22 @@ class SuiteView(ApiResponse, frozen=True, kw_only=True):
     """The secret values that a backup has left out. The suite cannot run until it is saved with them again."""
     runs: tuple[SuiteRunRow, ...]
     """Its kept and unfinished runs, newest first."""
+
+
+class SuiteDocument(ApiResponse, frozen=True, kw_only=True):
+    """A saved suite in the form in which it is edited."""
+
+    document: dict[str, Any]
+    """A ChaosSuite. Its `savedExperiments` stand for the handwritten experiments, which may hold secrets."""
+    digest: str
+    """The value for `replacedDigest` when the edited document is saved."""
+
+
+class SuiteMatrix(ApiResponse, frozen=True, kw_only=True):
+    """The standing matrix of a saved suite."""
+
+    matrix: SuiteRunView | None
+    """The view of its latest run, with the cells that the suite has now. It is null if the suite has not run."""
 
 
 class Suites(ApiResponse, frozen=True, kw_only=True):

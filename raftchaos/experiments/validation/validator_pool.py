@@ -23,7 +23,6 @@ from raftchaos.common.records.record import Record
 from raftchaos.common.subprocesses import spawn
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.schedules import Schedule
-from raftchaos.experiments.suites import SavedSuite
 from raftchaos.experiments.validation.document import referenced_documents, top_level_experiments
 from raftchaos.experiments.validation.loader import (
     check_scenario,
@@ -31,7 +30,6 @@ from raftchaos.experiments.validation.loader import (
     load_files,
     parse_schedule,
     parse_submission,
-    parse_suite,
 )
 from raftchaos.experiments.validation.messages import CheckResponse, PreviewBody, ProblemView
 
@@ -85,10 +83,6 @@ class ValidatorPool:
             InvalidDocument: The document is invalid. See `run_in_worker` for other errors.
         """
         return await self.run_in_worker(caller, Submission, resolve_submission, source, document, others)
-
-    async def validate_suite(self, caller: str, source: str, document: object) -> SavedSuite:
-        """Validate and resolve a parsed ChaosSuite. Raises the same errors as `validate_submission`."""
-        return await self.run_in_worker(caller, SavedSuite, resolve_submitted_suite, source, document)
 
     async def validate_scenario(self, caller: str, source: str, document: object) -> None:
         """Validate a parsed ChaosScenario. Raises the same errors as `validate_submission`."""
@@ -272,12 +266,6 @@ def resolve_submission(source: str, document: object, others: Sequence[object]) 
         return Submission(orchestration, None)
     first_step_only = replace(orchestration, steps=orchestration.steps[:1])
     return Submission(orchestration, schedule_spec.to_schedule(first_step_only))
-
-
-def resolve_submitted_suite(source: str, document: object) -> SavedSuite:
-    """Implement `ValidatorPool.validate_suite`."""
-    check_size(len(msgspec.json.encode(document)), source)
-    return parse_suite(document, source)
 
 
 def check_text(text: str) -> CheckResponse:
