@@ -62,13 +62,14 @@ def _model_schema(model: type[SpecModel]) -> Json:
 def _annotated_schema(hint: Any, markers: Iterable[Any]) -> Json:
     override = next((dict(marker.schema) for marker in markers if isinstance(marker, SchemaOverride)), None)
     schema = override or schema_of(hint)
+    constrained = schema  # A constraint on a list also belongs to the list if it comes after ONE_OR_MORE.
     for marker in markers:
         if isinstance(marker, str):
             schema["description"] = marker
         elif isinstance(marker, Meta):
-            schema |= _constraint_keywords(marker, schema.get("type", ""))
+            constrained |= _constraint_keywords(marker, constrained.get("type", ""))
         elif marker is UNIQUE_ITEMS:
-            schema["uniqueItems"] = True
+            constrained["uniqueItems"] = True
         elif marker is ONE_OR_MORE:
             schema = {"anyOf": [schema["items"], schema]}
     return schema

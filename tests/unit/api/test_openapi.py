@@ -33,6 +33,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
     name = document["metadata"]["name"]
     suite_spec = {"experiments": [document], "schedule": "0 2 * * 1"}
     suite = {**document, "kind": "ChaosSuite", "metadata": {"name": "weekly"}, "spec": suite_spec}
+    planned_suite = {**suite, "spec": {"services": {"shop": {"dependencies": ["db"]}}, "never": ["billing"]}}
     return {
         ("POST", "/proxies"): ("", PROXY),
         ("GET", "/proxies"): ("", None),
@@ -85,6 +86,10 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("GET", "/suite-runs/{id}"): ("once", None),
         ("GET", "/suites"): ("", None),
         ("GET", "/suites/{name}"): ("weekly", None),
+        ("GET", "/suites/{name}/document"): ("weekly", None),
+        ("GET", "/suites/{name}/matrix"): ("weekly", None),
+        ("GET", "/suites/{name}/plan"): ("weekly", None),
+        ("POST", "/suite-plans"): ("", {"document": planned_suite, "cell": "shop-db-slow"}),
         ("DELETE", "/suites/{name}"): ("weekly", None),
         ("GET", "/templates"): ("", None),
         ("POST", "/freezes"): ("", {"fromMs": 0, "toMs": 4_000_000_000_000, "id": "sale"}),
@@ -93,6 +98,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("DELETE", "/freezes/{id}"): ("sale", None),
         ("POST", "/objectives"): ("", {"objectives": [to_plain(objective("disks"))], "check": False}),
         ("GET", "/discovery"): ("?seconds=0", None),
+        ("POST", "/discovery/watch"): ("", {"seconds": 0}),
         ("POST", "/discovery/suite"): ("", {"seconds": 1}),
         ("GET", "/discovery/node"): ("?seconds=0", None),
         ("POST", "/objectives/query"): ("", {"source": to_plain(objective("disks").source)}),
