@@ -73,6 +73,8 @@ _IMMUTABLE_SPEC_RULE: Final = {
     "fieldPath": ".spec",
     "reason": "FieldValueForbidden",
 }
+_REQUEST_FIELDS: Final = ("application", "instance", "audit")
+"""The fields of a suite's service that are copied into its experiments. Like those, they are left to validation."""
 
 _PRINTER_COLUMNS: Final = {
     "Phase": ("string", ".status.phase", 0),
@@ -92,6 +94,8 @@ _SUITE_PRINTER_COLUMNS: Final = {
     "Passed": ("integer", ".status.lastRun.passed", 0),
     "Failed": ("integer", ".status.lastRun.failed", 0),
     "Of": ("integer", ".status.lastRun.applicable", 0),
+    "Not run": ("integer", ".status.lastRun.notRun", 0),
+    "Outdated": ("integer", ".status.lastRun.outdated", 0),
     "Untested": ("integer", ".status.lastRun.untested", 0),
     "Suite": ("string", ".status.suite", 1),
     "Why": ("string", ".status.message", 1),
@@ -106,8 +110,21 @@ def build_crds() -> list[Json]:
     # An objective supplies the required fields of its probe, so a rule checks them instead.
     del version["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"]["steadyState"]["items"]["required"]
     suite = _build_crd(ChaosSuite, [], [_VALID_NAME_RULE])
-    _add_status(suite["spec"]["versions"][0], SuiteStatus, _SUITE_PRINTER_COLUMNS)
+    suite_version = suite["spec"]["versions"][0]
+    _add_status(suite_version, SuiteStatus, _SUITE_PRINTER_COLUMNS)
+    _keep_suite_as_written(suite_version["schema"]["openAPIV3Schema"]["properties"]["spec"]["properties"])
     return [orchestration, _build_crd(ChaosScenario, [], [_VALID_NAME_RULE]), suite]
+
+
+def _keep_suite_as_written(fields: Json) -> None:
+    """Change the schemas of a suite's fields so that the API server neither adds to its plan nor drops from it."""
+    # A default also appears in the resources that were stored before it, whose signatures would then be invalid.
+    del fields["maxResultAgeDays"]["default"]
+    service = fields["services"]["additionalProperties"]
+    service["nullable"] = True  # A name without options would be dropped.
+    for name in _REQUEST_FIELDS:
+        description = service["properties"][name]["description"]
+        service["properties"][name] = to_structural_schema({"type": "object", "description": description}, {})
 
 
 def _add_status(version: Json, model: type[SpecModel], columns: Mapping[str, tuple[str, str, int]]) -> None:

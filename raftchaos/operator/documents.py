@@ -33,14 +33,32 @@ def to_document(kind: str, manifest: Mapping[str, Any]) -> Json:
 def to_suite_document(manifest: Mapping[str, Any], policy: OperatorPolicy) -> Json:
     """Convert a ChaosSuite resource to a document in which each experiment is what it would be as a resource itself.
 
+    Its services get their namespace, so that none can turn out to be a host's.
+
     The suite does not have to be valid. Whatever is malformed is left as it is, for validation to report.
     """
     document = to_document("ChaosSuite", manifest)
-    match manifest["spec"]:
-        case {"experiments": [*members]}:
-            members = [_as_resource(member, manifest["metadata"]["namespace"], policy) for member in members]
-            document["spec"] = {**manifest["spec"], "experiments": members}
+    namespace = manifest["metadata"]["namespace"]
+    match document["spec"]:
+        case {"experiments": [*members]} as spec:
+            document["spec"] = {**spec, "experiments": [_as_resource(member, namespace, policy) for member in members]}
+    match document["spec"]:
+        case {"services": {**services}} as spec:
+            document["spec"] = {**spec, "services": _with_namespace(services, namespace)}
     return document
+
+
+def _with_namespace(services: Json, namespace: str) -> Json:
+    """Return the `services` of a suite with NAMESPACE/NAME for each bare name, unless that is listed as well."""
+    qualified: Json = {}
+    for name, settings in services.items():
+        full_name = name if "/" in name or f"{namespace}/{name}" in services else f"{namespace}/{name}"
+        qualified[full_name] = settings
+        match settings:
+            case {"restartCommands": {**commands}}:
+                commands = {full_name if key == name else key: command for key, command in commands.items()}
+                qualified[full_name] = {**settings, "restartCommands": commands}
+    return qualified
 
 
 def _as_resource(member: Any, namespace: str, policy: OperatorPolicy) -> Any:

@@ -1,10 +1,12 @@
 """The operator's policy, which limits every experiment in Kubernetes, and warnings about risky experiments."""
 
+import json
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
+from raftchaos.common.identity.impersonation import Confinement
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.schema.errors import Origin, Path, Problems, format_value
 from raftchaos.common.schema.names import SYSTEM_NAMESPACES
@@ -13,6 +15,7 @@ from raftchaos.experiments.resolved import ResolvedOrchestration, SafetyLimits
 from raftchaos.experiments.spec.safety import Safety
 from raftchaos.experiments.spec.variables import render_document
 from raftchaos.experiments.statuses import CoordinationMode
+from raftchaos.experiments.suite_plan import ServiceSettings
 from raftchaos.faults.spec.safeguards import SELF_HARM
 from raftchaos.probes.catalog.http_requests import PLACEHOLDER, parse_json_body
 
@@ -46,6 +49,11 @@ class OperatorPolicy:
         if not added_limits:
             return dict(spec)
         return {**spec, "safety": {**_SAFETY_DEFAULTS, **safety, **added_limits}}
+
+    def confinement(self, namespaces: tuple[str, ...]) -> Confinement:
+        """Return the bounds within which the leader may plan cells for a user who has rights in these namespaces."""
+        maximums = self.max_blast_radius or {}
+        return Confinement(namespaces, max_nodes=maximums.get("maxNodes"), max_pods=maximums.get("maxPods"))
 
     def check(self, spec: Spec, namespace: str, origin: Origin, problems: Problems, prefix: Path = ()) -> None:
         """Add each violation of the policy to `problems`.
@@ -112,18 +120,31 @@ def risk_warnings(experiment: ResolvedOrchestration) -> Iterator[str]:
     senders = [(load.name, load.parameters.to_document()) for load in experiment.load]
     senders += [(probe.name, dict(probe.parameters)) for probe in probes]
     for name, parameters in senders:
-        for place in sorted(_places_of_literal_secrets(parameters)):
-            yield f"anyone who can read this resource sees the secret in the {place} of {name[:40]!r}"
+        yield from _secret_warnings(name, parameters)
+
+
+def service_warnings(service: ServiceSettings) -> Iterator[str]:
+    """Yield the warnings of `risk_warnings` that the settings of a suite's service already show."""
+    for text in filter(None, (service.application, service.instance, service.audit)):
+        fields = json.loads(text)
+        for parameters in (fields, *fields.get("requests", ())):
+            yield from _secret_warnings(service.name, parameters)
+
+
+def _secret_warnings(sender: str, parameters: Mapping[str, Any]) -> Iterator[str]:
+    for place in sorted(_places_of_literal_secrets(parameters)):
+        yield f"anyone who can read this resource sees the secret in the {place} of {sender[:40]!r}"
 
 
 def _places_of_literal_secrets(parameters: Mapping[str, Any]) -> set[str]:
     """Return the parts of a probe's or load's requests that seem to hold a credential, not a reference to one."""
     places = set()
     for request in (parameters, *parameters.get("login", ()), *parameters.get("sequence", ())):
+        body = request.get("body")
         fields_by_place = {
             "headers": request.get("headers"),
             "form": request.get("form"),
-            "body": parse_json_body(request.get("body")),
+            "body": parse_json_body(body) if isinstance(body, str) else body,
         }
         for place, fields in fields_by_place.items():
             if isinstance(fields, Mapping) and any(_is_literal_secret(name, value) for name, value in fields.items()):

@@ -74,6 +74,12 @@ class SuiteResource(CustomResource):
         return bool(self.status.observed_generation == self.metadata["generation"])
 
     @property
+    def spec_suspends(self) -> bool:
+        """Whether the spec has `schedule.suspend: true`."""
+        schedule = self.manifest["spec"].get("schedule")
+        return isinstance(schedule, dict) and schedule.get("suspend") is True
+
+    @property
     def needs_action(self) -> bool:
         """Whether there is anything to save, to mirror or to delete."""
         if self.is_deleted:
@@ -153,14 +159,25 @@ class SuiteController:
         """Save or remove the suite, and mirror it. The finalizer comes first, so the suite cannot outlive it."""
         if FINALIZER not in resource.finalizers:
             resource = await self._patch(resource, {"metadata": {"finalizers": [*resource.finalizers, FINALIZER]}})
+        if resource.spec_suspends and not resource.is_spec_observed and resource.status.suspended_by != "Spec":
+            # If the status were lost after the suite is saved, the next spec would not end this suspension.
+            resource = await self._patch(
+                resource, {"status": to_builtins(replace(resource.status, suspended_by="Spec"))}, status=True
+            )
         generation = resource.metadata["generation"]
         try:
             suite = await self._current_suite(resource) or await self._save(resource)
         except (InvalidDocument, Refused, TooLarge, UsageError) as error:
             await self._withdraw(resource, "its resource in Kubernetes was refused")
-            status = SuiteStatus(phase="Refused", message=format_refusal(error), observed_generation=generation)
+            status = SuiteStatus(
+                phase="Refused",
+                message=format_refusal(error),
+                observed_generation=generation,
+                suspended_by=resource.status.suspended_by,
+            )
         else:
-            status = status_of_saved(await self._take_ownership(suite), generation)
+            suite = await self._take_ownership(suite)
+            status = status_of_saved(suite, generation, spec_suspends=resource.spec_suspends)
         await self._write_status(resource, status)
 
     async def _current_suite(self, resource: SuiteResource) -> SuiteView | None:
@@ -172,22 +189,34 @@ class SuiteController:
         if not resource.is_spec_observed or resource.status.suite != resource.suite_name:
             return None
         await self._authorizer.reauthorize(resource.manifest)
+        suite = await self._find_suite(resource)
+        return None if suite is None or suite.missing_secrets else suite
+
+    async def _find_suite(self, resource: SuiteResource) -> SuiteView | None:
         try:
-            suite = await self._client.suite(resource.suite_name)
+            return await self._client.suite(resource.suite_name)
         except NotFound:
             return None
-        return None if suite.missing_secrets else suite
 
     async def _save(self, resource: SuiteResource) -> SuiteView:
+        """Save the suite. That ends no suspension, so resume the suite if an earlier spec has suspended it."""
         namespace, name = resource.namespaced_name
         document = to_suite_document(resource.manifest, self._policy)
         analysis = await analyze_suite(namespace, self._policy, document, name)
         impersonation = await self._authorizer.authorize_suite(resource.manifest, analysis.namespaces)
+        if document["spec"].get("services") is not None:
+            impersonation = replace(impersonation, confinement=self._policy.confinement(analysis.namespaces))
         document["metadata"]["name"] = resource.suite_name
-        return await self._client.save_suite(document, impersonation=impersonation, may_replace=True)
+        suspended_by = resource.status.suspended_by
+        if suspended_by == "Cluster" and await self._find_suite(resource) is None:
+            document["spec"] = _with_suspension(document["spec"])
+        suite = await self._client.save_suite(document, impersonation=impersonation, may_replace=True)
+        if suite.schedule is not None and suspended_by == "Spec" and not resource.spec_suspends:
+            return await self._client.resume_suite(suite.name)
+        return suite
 
     async def _take_ownership(self, suite: SuiteView) -> SuiteView:
-        """Make the operator the owner of an active schedule, which would otherwise end with its owner's token."""
+        """Make the operator the owner of an active schedule, so that revoking a token does not suspend it."""
         if suite.schedule is None or suite.schedule.suspended:
             return suite
         if self._caller_name is None:
@@ -217,9 +246,9 @@ class SuiteController:
         if status.phase is not None and status.phase != old_status.phase:
             message = status.message or f"suite {status.suite}"
             await self._emit_event(resource, status.phase, message, warning=status.phase == "Refused")
-        if (run := status.last_run) is not None and run != old_status.last_run:
-            has_tested = run.not_run < run.applicable
-            result = f"{run.passed} of {run.applicable} cells passed" if has_tested else "no cell was tested"
+        reported_id = old_status.last_run and old_status.last_run.id
+        if (run := status.last_run) is not None and run.id != reported_id:
+            result = f"{run.passed} of {run.applicable} cells pass" if run.tested else "no cell was tested"
             message = f"run {run.id}: {result}, exit code {run.exit_code}"
             await self._emit_event(resource, "RunFinished", message, warning=run.exit_code != 0)
 
@@ -230,3 +259,14 @@ class SuiteController:
         updated_resource = SuiteResource(await self._server.patch_resource(resource.manifest, patch, status=status))
         self._informer.update(updated_resource)
         return updated_resource
+
+
+def _with_suspension(spec: Json) -> Json:
+    """Return a valid spec with its schedule suspended, if it has one."""
+    match spec.get("schedule"):
+        case str(cron):
+            return {**spec, "schedule": {"cron": cron, "suspend": True}}
+        case {**fields}:
+            return {**spec, "schedule": {**fields, "suspend": True}}
+        case _:
+            return spec

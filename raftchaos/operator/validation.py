@@ -13,13 +13,19 @@ import msgspec
 from raftchaos.common.network.kubernetes import Json
 from raftchaos.common.records.record import Record
 from raftchaos.common.schema.errors import Origin, Problems, format_value
-from raftchaos.common.schema.violations import FieldConflict
+from raftchaos.common.schema.names import SYSTEM_NAMESPACES, is_name
+from raftchaos.common.schema.violations import DuplicateName, FieldConflict, InvalidValue
 from raftchaos.experiments.cells import SERVICE_ANNOTATION
 from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.suite_plan import CellEvent, SuitePlan
 from raftchaos.experiments.suites import ResolvedSuite
 from raftchaos.experiments.validation.loader import check_size, parse_submission, parse_suite
 from raftchaos.experiments.validation.validator_pool import ValidatorPool
-from raftchaos.operator.policy import OperatorPolicy, Spec, risk_warnings
+from raftchaos.faults.spec.traffic_access import Consent
+from raftchaos.operator.policy import OperatorPolicy, Spec, risk_warnings, service_warnings
+from raftchaos.suites.planning.discovery_memory import SeenSystem
+from raftchaos.suites.planning.plan_check import check_settings
+from raftchaos.suites.planning.selection import Exclusions
 from raftchaos.suites.planning.service_restart import restart_experiment
 
 _ALL_NAMESPACES: Final = ""
@@ -107,8 +113,12 @@ def analyze_suite_in_worker(policy_data: Mapping[str, Any], document: Json, name
     suite = parse_suite(document, name).suite
     experiments = {experiment.name: experiment for experiment in suite.experiments}
     # Whoever creates a ChaosOrchestration has the right in its namespace. The author of a suite has yet to prove that.
-    namespaces = {own_namespace}
-    for index, member in enumerate(document["spec"]["experiments"]):
+    namespaces = {own_namespace, *_check_services(suite.plan, policy, origin, problems)}
+    if document["spec"].get("savedExperiments"):
+        # Whoever applied an earlier spec may have had more rights.
+        violation = FieldConflict("the experiments themselves, as `raftchaos operator suite FOLDER` prints them")
+        problems.add(origin, ("spec", "savedExperiments"), "names of saved experiments", violation)
+    for index, member in enumerate(document["spec"].get("experiments") or ()):
         path = ("spec", "experiments", index)
         if (namespace := member["metadata"]["namespace"]) != own_namespace:
             violation = FieldConflict(f"{own_namespace}, the namespace of the suite")
@@ -126,8 +136,41 @@ def analyze_suite_in_worker(policy_data: Mapping[str, Any], document: Json, name
             policy.check_namespace(namespace, origin, problems, (*path, "metadata", "annotations", SERVICE_ANNOTATION))
         namespaces |= {*_affected_namespaces(experiment), *cell_namespaces}
     problems.raise_if_any()
+    check_settings(suite, name)
     risks = {risk for experiment in suite.experiments for risk in risk_warnings(experiment)}
+    risks.update(risk for service in suite.plan.services or () for risk in service_warnings(service))
     return ExperimentAnalysis(tuple(sorted(namespaces)), tuple(sorted(risks)))
+
+
+def _check_services(plan: SuitePlan, policy: OperatorPolicy, origin: Origin, problems: Problems) -> set[str]:
+    """Check a suite's `services` against the policy, and return the namespaces to which their cells are confined.
+
+    A fault on a link affects only the caller's pods, so a dependency's namespace counts only if it may be restarted.
+    """
+    exclusions = Exclusions(plan, SeenSystem({}).within(plan.namespace))
+    namespaces = set()
+    for service in plan.services or ():
+        path = ("spec", "services", service.name)
+        namespace, separator, _ = service.name.partition("/")
+        if not separator:
+            violation = DuplicateName(f"either {service.name} or {plan.namespace}/{service.name}")
+            problems.add(origin, path, "both names of one workload", violation)
+        elif not is_name(namespace):
+            problems.add(origin, path, format_value(service.name), InvalidValue("WORKLOAD or NAMESPACE/WORKLOAD"))
+        policy.check_namespace(namespace, origin, problems, path)
+        namespaces.add(namespace)
+        if service.restart_commands:
+            namespaces.add(_ALL_NAMESPACES)  # A command runs on a node.
+        if Consent.RESTART_DEPENDENCY not in (*plan.allow, *service.allow):
+            continue
+        for dependency in service.dependencies:
+            namespace, separator, _ = dependency.partition("/")
+            # The planner restarts nothing that belongs to Kubernetes.
+            is_workload = bool(separator) and is_name(namespace) and namespace not in SYSTEM_NAMESPACES
+            if is_workload and not exclusions.excludes_cell(service.name, dependency, CellEvent.RESTART):
+                policy.check_namespace(namespace, origin, problems, (*path, "dependencies"))
+                namespaces.add(namespace)
+    return namespaces
 
 
 def _namespaces_of_cell(suite: ResolvedSuite, experiment: ResolvedOrchestration) -> set[str]:

@@ -1753,26 +1753,165 @@ spec:
                 x-kubernetes-preserve-unknown-fields: true
               windowSeconds:
                 description: Time within which a run ends, in seconds, from a minute to a week; if omitted, there is no limit.
-                  The run then begins with the cells that have changed or waited longest.
+                  A run begins with the cells of new releases, followed by those that have waited longest.
                 type: number
                 minimum: 60
                 maximum: 604800.0
+              maxResultAgeDays:
+                description: Age at which a result is too old to count; default 35.
+                type: integer
+                minimum: 1
+                maximum: 3660
               allow:
-                description: 'Side effects that a run may have besides those of its experiments. restartService: restarts
-                  a service that an experiment has left broken, so that its further experiments can run.'
+                description: Side effects that the planned cells may have. restartService also restarts a service that any
+                  experiment of the suite has left broken.
+                x-kubernetes-preserve-unknown-fields: true
+              checks:
+                description: The requests that the system's users need.
                 type: array
-                x-kubernetes-list-type: set
+                maxItems: 8
                 items:
-                  type: string
-                  enum:
-                  - restartService
-              known:
-                description: The services and links that were tested, left out or excluded on purpose. Any other that runs
-                  is untested, which makes the exit code at least 4. In a folder, the command line reads them from known-services.txt.
+                  description: A request that the system's users need.
+                  type: object
+                  required:
+                  - url
+                  properties:
+                    url:
+                      description: URL that every planned cell requests. It must work before and after the faults.
+                      type: string
+                      maxLength: 1024
+              outageSeconds:
+                description: Length of the long outages, in seconds; default 65.
+                type: integer
+                minimum: 1
+                maximum: 3600
+              services:
+                description: The services whose cells the leader plans, by name. Any other service or link that runs is untested,
+                  which makes the exit code at least 4, unless `never` or `skip` has it.
+                type: object
+                maxProperties: 500
+                additionalProperties:
+                  description: A service whose cells the leader plans.
+                  type: object
+                  properties:
+                    dependencies:
+                      description: The servers whose links from this service get faults, as `raftchaos discover` names them.
+                      x-kubernetes-preserve-unknown-fields: true
+                    optional:
+                      description: The dependencies without which the service must keep working.
+                      x-kubernetes-preserve-unknown-fields: true
+                    http:
+                      description: The dependencies that speak plain HTTP, so that their connections may be closed.
+                      x-kubernetes-preserve-unknown-fields: true
+                    allow:
+                      description: Side effects that its cells may have, besides those that the suite allows.
+                      x-kubernetes-preserve-unknown-fields: true
+                    objectives:
+                      description: Objectives that judge it too.
+                      x-kubernetes-preserve-unknown-fields: true
+                    dnsNames:
+                      description: The names by which it finds dependencies, if it looks them up only at its start.
+                      type: object
+                      additionalProperties:
+                        type: string
+                    restartCommands:
+                      description: Commands from the peer's plug-in folder that restart the service or a dependency, by the
+                        name of that.
+                      type: object
+                      additionalProperties:
+                        type: string
+                        maxLength: 1024
+                    outageSeconds:
+                      description: 'Length of its long outages; default: that of the suite.'
+                      type: integer
+                      minimum: 1
+                      maximum: 3600
+                    faultSeconds:
+                      description: Least length of its faults but the short outage, so that objectives show them; default
+                        15.
+                      type: integer
+                      minimum: 1
+                      maximum: 3600
+                    application:
+                      description: Its requests and its login, as in an Application.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    instance:
+                      description: Where those requests are also sent to the affected instance.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    audit:
+                      description: The requests that look for lost jobs.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                  nullable: true
+              never:
+                description: Services and hosts that are never tested, restarted or cut off, also not as a dependency or by
+                  a DNS fault.
+                x-kubernetes-preserve-unknown-fields: true
+              skip:
+                description: The cells that do not run.
                 type: array
                 maxItems: 2000
                 items:
-                  description: A service, or its link to a dependency, on which `init --all` has decided.
+                  description: The cells that have all of the given fields.
+                  type: object
+                  properties:
+                    service:
+                      description: 'Name of the service; default: any.'
+                      type: string
+                      minLength: 1
+                      maxLength: 320
+                    dependency:
+                      description: 'Name of the dependency; default: any.'
+                      type: string
+                      minLength: 1
+                      maxLength: 320
+                    event:
+                      description: 'One of slow, errors, short outage, long outage, restart, failover, new address, DNS fails,
+                        start during outage, one instance; default: any.'
+                      type: string
+                    reason:
+                      description: Why they are skipped.
+                      type: string
+                      minLength: 1
+                      maxLength: 320
+              accepted:
+                description: The cells whose failures cause no alert or exit code 1.
+                type: array
+                maxItems: 2000
+                items:
+                  description: The cells that have all of the given fields, and the reason for which their failures are accepted.
+                  type: object
+                  required:
+                  - reason
+                  properties:
+                    service:
+                      description: 'Name of the service; default: any.'
+                      type: string
+                      minLength: 1
+                      maxLength: 320
+                    dependency:
+                      description: 'Name of the dependency; default: any.'
+                      type: string
+                      minLength: 1
+                      maxLength: 320
+                    event:
+                      description: 'One of slow, errors, short outage, long outage, restart, failover, new address, DNS fails,
+                        start during outage, one instance; default: any.'
+                      type: string
+                    reason:
+                      description: Why a failure is accepted.
+                      type: string
+                      minLength: 1
+                      maxLength: 320
+              known:
+                description: 'For a suite without `services`: the services and links that need no experiment. Any other is
+                  untested.'
+                type: array
+                maxItems: 2000
+                items:
+                  description: A service, or its link to a dependency, that a suite of listed experiments need not test.
                   type: object
                   required:
                   - service
@@ -1788,12 +1927,24 @@ spec:
                       minLength: 1
                       maxLength: 320
               experiments:
-                description: The ChaosOrchestration documents, and the ChaosScenario documents that they refer to. In a folder,
-                  the command line reads them from the other files.
+                description: Handwritten ChaosOrchestration documents, and the ChaosScenario documents that they refer to.
+                  One with the annotations of a planned cell replaces that. In a folder, the command line reads them from
+                  the other files.
                 type: array
                 items:
                   type: object
                   x-kubernetes-preserve-unknown-fields: true
+              savedExperiments:
+                description: Names of handwritten experiments that stay as the cluster has saved them. It shows them in this
+                  form, because they may hold secrets.
+                type: array
+                maxItems: 300
+                x-kubernetes-list-type: set
+                items:
+                  type: string
+                  pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
+                  minLength: 1
+                  maxLength: 63
           status:
             description: The state of the suite, mirrored from the raftchaos cluster.
             type: object
@@ -1815,6 +1966,13 @@ spec:
               suite:
                 description: The suite's name in the cluster, for `raftchaos suite show NAME`.
                 type: string
+              suspendedBy:
+                description: 'Spec: `schedule.suspend` has suspended the schedule, and resumes it. Cluster: only `raftchaos
+                  suite resume` does.'
+                type: string
+                enum:
+                - Spec
+                - Cluster
               nextRunTime:
                 description: When the schedule starts the next run.
                 type: string
@@ -1849,8 +2007,11 @@ spec:
                   exitCode:
                     description: The exit code that `raftchaos run` would have had.
                     type: integer
+                  tested:
+                    description: The cells that this run has tested.
+                    type: integer
                   applicable:
-                    description: The cells that passed, failed, are accepted, were inconclusive or did not run.
+                    description: The cells that passed, failed, are accepted or were inconclusive.
                     type: integer
                   passed:
                     description: The cells that passed.
@@ -1867,8 +2028,14 @@ spec:
                   couldNotTell:
                     description: The cells that lack the evidence for a verdict.
                     type: integer
+                  weaker:
+                    description: The cells whose figures have become worse.
+                    type: integer
                   notRun:
-                    description: The cells that were skipped or refused.
+                    description: The cells that have never run.
+                    type: integer
+                  outdated:
+                    description: The cells whose result is too old to count.
                     type: integer
                   gone:
                     description: The cells whose service or dependency runs nowhere.
@@ -1907,6 +2074,14 @@ spec:
     - name: Of
       type: integer
       jsonPath: .status.lastRun.applicable
+      priority: 0
+    - name: Not run
+      type: integer
+      jsonPath: .status.lastRun.notRun
+      priority: 0
+    - name: Outdated
+      type: integer
+      jsonPath: .status.lastRun.outdated
       priority: 0
     - name: Untested
       type: integer

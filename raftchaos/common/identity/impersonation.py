@@ -6,11 +6,21 @@ from typing import Annotated, Final
 from msgspec import Meta, field
 
 from raftchaos.common import limits
-from raftchaos.common.records.record import Record
+from raftchaos.common.records.record import Count, Record
 
 MAX_GROUPS: Final = 200
 
 _Text = Annotated[str, Meta(max_length=limits.MAX_CALLER_LENGTH)]
+
+
+class Confinement(Record, frozen=True, omit_defaults=True):
+    """The bounds of the experiments that the leader plans for a user, which the intermediary never sees."""
+
+    namespaces: tuple[_Text, ...]
+    """The namespaces in which the intermediary has checked the user's rights. "" stands for all, and for the nodes."""
+    max_nodes: Count | None = None
+    """The highest `safety.maxNodes` of an experiment, or None for no limit. `max_pods` is the same for `maxPods`."""
+    max_pods: Count | None = None
 
 
 class Impersonation(Record, frozen=True, omit_defaults=True):
@@ -30,3 +40,5 @@ class Impersonation(Record, frozen=True, omit_defaults=True):
     """The only namespace that the experiment may affect, or "" for no such limit. Set only if the user is unknown."""
     protected_namespaces: tuple[_Text, ...] = ()
     """The protected namespaces, whose pods the experiment must not affect."""
+    confinement: Confinement | None = None
+    """The further bounds of a suite with planned cells, or None if the intermediary has seen every experiment."""

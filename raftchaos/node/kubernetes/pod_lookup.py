@@ -52,6 +52,7 @@ from raftchaos.faults.discovery.workloads import pods_named
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import Pod, PodRule, ResolvedFault, ResolvedStep
 from raftchaos.faults.spec.traffic_access import Consent
+from raftchaos.node.kubernetes.confinement import confine
 from raftchaos.node.kubernetes.request_authorization import authorize_requests
 from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.spec.kubelet_probes import GRPC_HEALTH_PATH, KUBELET_USER_AGENT, KubeletProbe
@@ -83,6 +84,7 @@ async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str,
         Refused: If a rule selects no pods, or the user who submitted the experiment lacks access to the pods.
         ApiServerFailed: If the API server fails or does not respond in time.
     """
+    orchestration = confine(orchestration)
     if not orchestration.targets_pods:
         return orchestration
     try:

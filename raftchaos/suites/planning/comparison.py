@@ -63,6 +63,7 @@ def find_untested(suite: ResolvedSuite, system: SeenSystem, now_ms: int) -> list
 
     A suite that is not meant to cover the system is compared only with the services that it has cells for.
     """
+    system = system.within(suite.plan.namespace)
     exclusions = Exclusions(suite.plan, system)
     tested = _listed_dependencies(suite, system)
     known = {(sanitize_name(part.service), part.dependency) for part in suite.known or ()}
@@ -94,6 +95,7 @@ def find_additions(suite: ResolvedSuite, system: SeenSystem, now_ms: int) -> dic
 
     A service that the suite lists already has the name that it has there.
     """
+    system = system.within(suite.plan.namespace)
     exclusions = Exclusions(suite.plan, system)
     listed_names = {system.full_name(settings.name): settings.name for settings in suite.plan.services or ()}
     additions: dict[str, list[str]] = {}

@@ -4,6 +4,7 @@ A watch is evidence only of what it has seen. So a link, its traffic, its lastin
 host name all stay known when a later watch misses them.
 """
 
+import copy
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
@@ -14,6 +15,7 @@ from raftchaos.cluster.state.seen_services import SeenLink, SeenService, SeenSer
 from raftchaos.cluster.state_machine.commands import RecordSeenServices
 from raftchaos.common import limits
 from raftchaos.common.records.record import pack
+from raftchaos.common.schema.names import is_name
 from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH
 from raftchaos.experiments.suite_plan import MAX_SERVICE_DEPENDENCIES
 from raftchaos.faults.parameters.common_parameters import is_address
@@ -151,6 +153,7 @@ class SeenSystem:
 
     def __init__(self, services: SeenServices) -> None:
         self.services = services
+        self._namespace = ""
         self._by_alias: dict[str, set[str]] = defaultdict(set)
         self._by_host: dict[str, set[str]] = defaultdict(set)
         self._callers: dict[str, set[str]] = defaultdict(set)
@@ -167,16 +170,33 @@ class SeenSystem:
                 if link.host_name is not None:
                     self._by_host[link.host_name].add(link.dependency)
 
+    def within(self, namespace: str) -> SeenSystem:
+        """Return the system as a document with this `metadata.namespace` names it. "" stands for no namespace."""
+        system = copy.copy(self)
+        system._namespace = namespace
+        return system
+
     def full_name(self, name: str) -> str:
-        """Return the name of the one service or dependency that a name or an alias stands for, or else that name."""
+        """Return the name of the one service or dependency that a name or an alias stands for, or else that name.
+
+        Within a namespace, a bare name is that of a workload there, unless only a host has a service of that name.
+        """
+        local_name = self._local_name(name)
+        if local_name is not None and (self.knows(local_name) or name not in self.services):
+            name = local_name
         matches = self._by_alias.get(name, ())
         return name if name in self.services or len(matches) != 1 else min(matches)
 
     def all_names(self, name: str) -> set[str]:
         """Return everything that a name may stand for, which is what an exclusion must cover. It may be a host."""
+        local_name = self._local_name(name)
+        local_names = set() if local_name is None else self.all_names(local_name)
         if name in self.services:
-            return {name}
-        return {name, *self._by_alias.get(name, ()), *self._by_host.get(name, ())}
+            return {name, *local_names}
+        return {name, *local_names, *self._by_alias.get(name, ()), *self._by_host.get(name, ())}
+
+    def _local_name(self, name: str) -> str | None:
+        return f"{self._namespace}/{name}" if self._namespace and is_name(name) else None
 
     def knows(self, name: str) -> bool:
         """Return whether a name stands for anything that was seen."""

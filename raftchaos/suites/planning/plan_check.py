@@ -61,8 +61,10 @@ def check_cells(suite: ResolvedSuite, cells: Sequence[SuiteCell]) -> None:
     too_long = [cell for cell in cells if cell.estimated_seconds + overhead_seconds > suite.window_seconds]
     if too_long:
         longest = max(too_long, key=lambda cell: cell.estimated_seconds)
+        # A resource shows this message, and a cell's name may reveal a workload in another namespace.
+        example = "" if suite.has_impersonation else f", such as {longest.name}"
         raise UsageError(
-            f"a window of {suite.window_seconds:g} s has no room for {len(too_long)} of {len(cells)} experiments, "
-            f"such as {longest.name}",
+            f"a window of {suite.window_seconds:g} s has no room for {len(too_long)} of {len(cells)} experiments"
+            f"{example}",
             hint=f"set windowSeconds to at least {longest.estimated_seconds + overhead_seconds:.0f}, or skip them",
         )

@@ -62,7 +62,7 @@ def suite_cells(suite: ResolvedSuite, seen: SeenServices, environments: Mapping[
     Args:
         environments: The environment of each node that is restricted to one.
     """
-    system = SeenSystem(seen)
+    system = SeenSystem(seen).within(suite.plan.namespace)
     exclusions = Exclusions(suite.plan, system)
     handwritten = [
         _handwritten_cell(suite, experiment)
@@ -89,6 +89,7 @@ def suite_cells(suite: ResolvedSuite, seen: SeenServices, environments: Mapping[
 
 def service_plans(plan: SuitePlan, system: SeenSystem, environments: Mapping[str, str]) -> Iterator[ServicePlan]:
     """Yield the plan of each service of a suite that is not excluded."""
+    system = system.within(plan.namespace)
     exclusions = Exclusions(plan, system)
     for settings in plan.services or ():
         if not exclusions.excludes_service(system.full_name(settings.name)):

@@ -5,11 +5,13 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
+from msgspec import to_builtins
+from msgspec.structs import replace
 
 from raftchaos.client.api_client import Client
 from raftchaos.client.messages.suites import SuiteRunRow, SuiteView
-from raftchaos.common.errors import InvalidDocument, NoQuorum, NotFound, Refused
-from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.common.errors import ApiServerFailed, InvalidDocument, NoQuorum, NotFound, Refused
+from raftchaos.common.identity.impersonation import Confinement, Impersonation
 from raftchaos.common.network.kubernetes import Json
 from raftchaos.common.schema.names import is_name
 from raftchaos.common.system.clock import SystemClock
@@ -18,6 +20,7 @@ from raftchaos.experiments.suites import ResolvedSuite, SuiteCounts, SuiteRunSta
 from raftchaos.experiments.validation.loader import parse_suite
 from raftchaos.operator.admission import AdmissionWebhook
 from raftchaos.operator.authorization import ExperimentAuthorizer
+from raftchaos.operator.crds import build_crds
 from raftchaos.operator.documents import to_suite_document
 from raftchaos.operator.informer import Informer
 from raftchaos.operator.log_dedup import DeduplicatingErrorLog
@@ -31,6 +34,7 @@ from tests.support.fake_api_server import ANN, BOB, KEY, FakeApiServer, admit
 UID = "0d3b0f3a-6b0e-4f5e-9f5e-3a8d3f1c2b4a"
 POLICY = OperatorPolicy(frozenset({"vault"}), {"maxPods": 2})
 SLOW = {"name": "slow", "scenario": "network_delay", "parameters": {"delayMs": 100}}
+APPLICATION = {"baseUrl": "https://web.shop", "requests": [{"name": "cart", "path": "/cart"}]}
 WEB = {"service": "shop/web", "dependency": "shop/db"}
 
 
@@ -57,6 +61,14 @@ def suite(*experiments: object, namespace: str = "shop", **spec: Any) -> Json:
     }
 
 
+def planned(services: Json, **spec: Any) -> Json:
+    return {**suite(), "spec": {"services": services, **spec}}
+
+
+def scheduled(*, suspend: bool, **spec: Any) -> Json:
+    return planned({"web": None}, schedule={"cron": "@daily", "suspend": suspend}, **spec)
+
+
 def run_row(run_id: str, counts: SuiteCounts | None) -> SuiteRunRow:
     """Return a run that has finished with these counts, or an unfinished one."""
     return SuiteRunRow(
@@ -80,6 +92,8 @@ class FakePeers:
         self.runs: tuple[SuiteRunRow, ...] = ()
         self.cancelled: list[str] = []
         self.has_quorum = True
+        self.is_suspended: bool | None = None
+        """None while there is no schedule."""
 
     async def status(self, **_: object) -> None:
         if not self.has_quorum:
@@ -88,18 +102,30 @@ class FakePeers:
     async def save_suite(
         self, document: Mapping[str, Any], *, impersonation: Impersonation, may_replace: bool
     ) -> SuiteView:
-        resolved = parse_suite(document, "the suite").suite
-        self.saved[resolved.name] = resolved
+        saved = parse_suite(document, "the suite")
+        self.saved[saved.name] = saved.suite
         self.impersonation = impersonation
-        return await self.suite(resolved.name)
+        self.is_suspended = saved.schedule and (saved.schedule.suspended or bool(self.is_suspended))
+        return await self.suite(saved.name)
+
+    async def resume_suite(self, name: str) -> SuiteView:
+        self.is_suspended = False
+        return await self.suite(name)
+
+    async def session(self) -> SimpleNamespace:
+        return SimpleNamespace(name="operator")
 
     async def suite(self, name: str) -> SuiteView:
         if name not in self.saved:
             raise NotFound(name)
-        return cast(SuiteView, SimpleNamespace(name=name, schedule=None, missing_secrets=(), runs=self.runs))
+        schedule = None
+        if self.is_suspended is not None:
+            schedule = SimpleNamespace(suspended=self.is_suspended, owner="operator", upcoming_ms=(), firings=())
+        return cast(SuiteView, SimpleNamespace(name=name, schedule=schedule, missing_secrets=(), runs=self.runs))
 
     async def remove_suite(self, name: str) -> None:
         del self.saved[(await self.suite(name)).name]
+        self.is_suspended = None
 
     async def suite_runs(self, name: str) -> tuple[SuiteRunRow, ...]:
         return self.runs
@@ -140,6 +166,10 @@ class Operator(FakeApiServer):
         self.resource = await admit(self.webhook, manifest, user)
         return await self.reconcile()
 
+    async def edit(self, manifest: Json) -> SuiteResource:
+        metadata = {**self.resource["metadata"], "generation": self.resource["metadata"]["generation"] + 1}
+        return await self.apply({**self.resource, "metadata": metadata, "spec": manifest["spec"]})
+
     async def reconcile(self) -> SuiteResource:
         await self.controller.reconcile(SuiteResource(self.resource))
         return SuiteResource(self.resource)
@@ -170,6 +200,11 @@ async def test_each_experiment_gets_the_user_the_default_pods_and_the_limits(ope
         (suite(experiment(cell="postgres")), "all namespaces"),
         # No step shows that the service runs in pods, so it would be restarted on a node.
         (suite(experiment(cell="shop/web"), allow=["restartService"]), "all namespaces"),
+        (planned({"web": {}, "bank/ledger": {}}), "the namespace bank"),
+        (planned({"bank/ledger": {}}, never=["bank/ledger"]), "the namespace bank"),
+        (planned({"web": {"dependencies": ["bank/db"]}}, allow=["restartDependency"]), "the namespace bank"),
+        (planned({"web": {"dependencies": "bank/db", "allow": "restartDependency"}}), "the namespace bank"),
+        (planned({"web": {"restartCommands": {"web": "restart-web"}}}), "all namespaces"),
     ],
 )
 async def test_the_user_needs_the_right_wherever_a_run_reaches(operator: Operator, manifest: Json, scope: str) -> None:
@@ -193,6 +228,15 @@ async def test_the_user_needs_the_right_wherever_a_run_reaches(operator: Operato
         (suite("text"), "expected a mapping"),
         (suite({**experiment(), "metadata": {"name": "a", "annotations": 1}}), "metadata.annotations"),
         (suite(), "no experiment"),
+        ({**suite(), "spec": {}}, "no experiment"),
+        (suite(savedExperiments=["slow"]), "the experiments themselves"),
+        (planned({"vault/keys": {}}), "vault, which is protected"),
+        (planned({"web": {"dependencies": ["vault/keys"]}}, allow=["restartDependency"]), "vault, which is protected"),
+        (planned({"{{ 'vault' }}/keys": {}}), "NAMESPACE/WORKLOAD"),
+        (planned({"/web": {}}), "NAMESPACE/WORKLOAD"),
+        (planned({"web": {}, "shop/web": {}}), "either web or shop/web"),
+        (planned({"web": 1}), "expected a mapping"),
+        (planned({"web": {"application": {**APPLICATION, "headers": {"X-Api-Key": "s3cr3t-k3y"}}}}), "valueFrom"),
     ],
 )
 async def test_the_rules_hold_with_and_without_the_webhook(operator: Operator, manifest: Json, problem: str) -> None:
@@ -202,6 +246,82 @@ async def test_the_rules_hold_with_and_without_the_webhook(operator: Operator, m
     resource = await operator.reconcile()
     assert refusal.value.message.splitlines()[-1].strip() in str(resource.status.message)
     assert (resource.status.phase, resource.needs_action, operator.peers.saved) == ("Refused", False, {})
+
+
+@pytest.mark.parametrize(
+    "spec",
+    [
+        {"allow": ["restartService"]},
+        {"allow": ["restartDependency"], "never": ["bank/db"]},
+        {"allow": ["restartDependency"], "skip": [{"service": "web", "dependency": "bank/db", "event": "restart"}]},
+    ],
+)
+async def test_planned_cells_are_confined_to_what_was_checked(operator: Operator, spec: Json) -> None:
+    dependencies = ["db", "bank/db", "kube-system/kube-apiserver", "api.example.com:443"]
+    resource = await operator.apply(planned({"web": {"dependencies": dependencies}, "shop/db": None}, **spec))
+    services = operator.peers.saved[resource.suite_name].plan.services or ()
+    assert [service.name for service in services] == ["shop/web", "shop/db"]
+    assert operator.peers.impersonation is not None
+    assert operator.peers.impersonation.confinement == Confinement(("shop",), max_pods=2)
+
+
+async def test_a_password_in_an_application_gets_a_warning() -> None:
+    request = {"name": "login", "path": "/login", "method": "POST", "body": {"password": "hunter2"}}
+    manifest = planned({"web": {"application": {**APPLICATION, "requests": [request]}}})
+    analysis = await analyze_suite("ann", POLICY, to_suite_document(manifest, POLICY), "weekly")
+    assert analysis.risks == ("anyone who can read this resource sees the secret in the body of 'shop/web'",)
+
+
+def test_the_api_server_adds_nothing_to_a_signed_spec() -> None:
+    """A resource of 0.5.0 was signed with the default of `description`. It would be read with any later one too."""
+
+    def defaults(schema: Json) -> list[object]:
+        children = [*schema.get("properties", {}).values(), schema.get("items"), schema.get("additionalProperties")]
+        own = [schema["default"]] if "default" in schema else []
+        return own + [default for child in children if child for default in defaults(child)]
+
+    assert defaults(build_crds()[2]["spec"]["versions"][0]["schema"]["openAPIV3Schema"]) == [""]
+
+
+async def test_the_spec_ends_its_own_suspension(operator: Operator) -> None:
+    assert (await operator.apply(scheduled(suspend=True))).status.suspended_by == "Spec"
+    await operator.edit(scheduled(suspend=True, description="edited"))
+    assert operator.peers.is_suspended
+    assert (await operator.edit(scheduled(suspend=False))).status.suspended_by is None
+    assert operator.peers.is_suspended is False
+
+
+async def test_the_spec_ends_a_suspension_whose_status_was_lost(
+    operator: Operator, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    patch_resource = operator.patch_resource
+
+    async def fail_after_saving(resource: Json, patch: Json, *, status: bool = False) -> Json:
+        if operator.peers.is_suspended:
+            raise ApiServerFailed("the API server is restarting")
+        return await patch_resource(resource, patch, status=status)
+
+    with monkeypatch.context() as patches:
+        patches.setattr(operator, "patch_resource", fail_after_saving)
+        assert (await operator.apply(scheduled(suspend=True))).status.phase is None
+    await operator.edit(scheduled(suspend=False))
+    assert operator.peers.is_suspended is False
+
+
+@pytest.mark.parametrize("schedule", ["@weekly", {"cron": "@weekly", "suspend": False}])
+async def test_a_suspension_by_command_outlasts_edits_and_a_refusal(operator: Operator, schedule: object) -> None:
+    await operator.apply(scheduled(suspend=False))
+    operator.peers.is_suspended = True
+    assert (await operator.reconcile()).status.suspended_by == "Cluster"
+    await operator.edit(scheduled(suspend=False, description="edited"))
+    assert operator.peers.is_suspended
+    operator.resource["spec"] = planned({"vault/keys": {}})["spec"]
+    operator.resource["metadata"]["generation"] += 1
+    assert ((await operator.reconcile()).status.phase, operator.peers.saved) == ("Refused", {})
+    resource = await operator.edit(planned({"web": None}, schedule=schedule))
+    assert f"raftchaos suite resume {resource.suite_name}" in str(resource.status.message)
+    operator.peers.is_suspended = False
+    assert (await operator.edit(scheduled(suspend=False))).status.suspended_by is None
 
 
 async def test_no_experiment_may_be_a_step_of_another() -> None:
@@ -231,13 +351,17 @@ async def test_a_lost_right_ends_the_suite_and_its_run(operator: Operator, monke
 
 async def test_the_status_has_the_counts_of_the_last_finished_run(operator: Operator) -> None:
     await operator.apply(suite(experiment()))
-    counts = SuiteCounts(passed=3, failed=1, not_applicable=2, untested=5)
+    counts = SuiteCounts(passed=3, failed=1, not_applicable=2, untested=5, not_run=6, outdated=7, refreshed=2)
     operator.peers.runs = (run_row("now", None), run_row("last", counts), run_row("first", SuiteCounts()))
     await operator.reconcile()
     status = (await operator.reconcile()).status
     assert status.last_run is not None
     assert (status.current_run, status.last_run.id) == ("now", "last")
     assert (status.last_run.passed, status.last_run.applicable, status.last_run.untested) == (3, 4, 5)
+    assert (status.last_run.not_run, status.last_run.outdated, status.last_run.tested) == (6, 7, 2)
+    # The counts of 0.5.0 had fewer fields.
+    operator.resource["status"] = to_builtins(replace(status, last_run=replace(status.last_run, outdated=None)))
+    assert (await operator.reconcile()).status == status
     assert operator.events == [("Saved", False), ("RunFinished", True)]
 
 
