@@ -43,9 +43,10 @@ def crds_command() -> None:
 @click.argument("folder", type=click.Path(path_type=Path, exists=True, file_okay=False))
 @SET_OPTION
 def suite_command(folder: Path, settings: tuple[str, ...]) -> None:
-    """Print the experiments of a folder as one ChaosSuite resource.
+    """Print a folder's suite with its handwritten experiments as one ChaosSuite resource.
 
-    No variable takes its value from the environment, because anyone who may read the resource would see it.
+    Without such experiments, apply suite.yaml itself. No variable takes its value from the environment, because anyone
+    who may read the resource would see it.
 
     \b
     Example:

@@ -91,12 +91,12 @@ _SUITE_PRINTER_COLUMNS: Final = {
     "Phase": ("string", ".status.phase", 0),
     "Next": ("string", ".status.nextRunTime", 0),  # The type `date` shows an age, which a future time does not have.
     "Last": ("date", ".status.lastRun.endTime", 0),
-    "Passed": ("integer", ".status.lastRun.passed", 0),
-    "Failed": ("integer", ".status.lastRun.failed", 0),
-    "Of": ("integer", ".status.lastRun.applicable", 0),
-    "Not run": ("integer", ".status.lastRun.notRun", 0),
-    "Outdated": ("integer", ".status.lastRun.outdated", 0),
-    "Untested": ("integer", ".status.lastRun.untested", 0),
+    "Passed": ("integer", ".status.cells.passed", 0),
+    "Failed": ("integer", ".status.cells.failed", 0),
+    "Of": ("integer", ".status.cells.applicable", 0),
+    "Not run": ("integer", ".status.cells.notRun", 0),
+    "Outdated": ("integer", ".status.cells.outdated", 0),
+    "Untested": ("integer", ".status.cells.untested", 0),
     "Suite": ("string", ".status.suite", 1),
     "Why": ("string", ".status.message", 1),
 }

@@ -1,4 +1,4 @@
-"""The `status` of a ChaosSuite resource, which mirrors the schedule and the runs of its suite.
+"""The `status` of a ChaosSuite resource, which mirrors the schedule, the matrix and the runs of its suite.
 
 It has counts but no names of services, because its readers may have no access to other namespaces. The docstrings and
 field descriptions of the models appear in the CustomResourceDefinition.
@@ -6,20 +6,19 @@ field descriptions of the models appear in the CustomResourceDefinition.
 
 from typing import Annotated, Literal
 
+from msgspec.structs import asdict
+
 from raftchaos.client.messages.suites import SuiteRunRow, SuiteView
 from raftchaos.common.schema.base import SpecModel
+from raftchaos.experiments.suites import StopReason, SuiteCounts
 from raftchaos.operator.status import Timestamp, format_timestamp
 
 SuspendedBy = Literal["Spec", "Cluster"]
 
 
-class LastRun(SpecModel):
-    """A finished run, with the latest result of every cell at its end, whichever run has tested that cell."""
+class CellCounts(SpecModel):
+    """The cells of the suite by their latest result, whichever run has tested them."""
 
-    id: Annotated[str, "The run's ID, for `raftchaos suite show RUN`."]
-    end_time: Annotated[Timestamp, "When the run ended."]
-    exit_code: Annotated[int, "The exit code that `raftchaos run` would have had."]
-    tested: Annotated[int | None, "The cells that this run has tested."] = None
     applicable: Annotated[int, "The cells that passed, failed, are accepted or were inconclusive."]
     passed: Annotated[int, "The cells that passed."]
     failed: Annotated[int, "The cells whose failure is not accepted."]
@@ -31,6 +30,16 @@ class LastRun(SpecModel):
     outdated: Annotated[int | None, "The cells whose result is too old to count."] = None
     gone: Annotated[int, "The cells whose service or dependency runs nowhere."]
     untested: Annotated[int, "The services and links in the tested namespaces that the suite does not know."]
+
+
+class LastRun(CellCounts):
+    """A finished run, with the counts of the whole suite at its end."""
+
+    id: Annotated[str, "The run's ID, for `raftchaos suite show RUN`."]
+    end_time: Annotated[Timestamp, "When the run ended."]
+    exit_code: Annotated[int, "The exit code that `raftchaos run` would have had."]
+    tested: Annotated[int | None, "The cells that this run has tested."] = None
+    stop_reason: Annotated[str | None, f"Why the run ended early: {', '.join(StopReason)}."] = None
 
 
 class SuiteStatus(SpecModel):
@@ -49,6 +58,7 @@ class SuiteStatus(SpecModel):
         "Spec: `schedule.suspend` has suspended the schedule, and resumes it. Cluster: only `raftchaos suite resume` "
         "does.",
     ] = None
+    cells: Annotated[CellCounts | None, "The cells of the suite by their latest result."] = None
     next_run_time: Annotated[Timestamp | None, "When the schedule starts the next run."] = None
     current_run: Annotated[str | None, "The ID of the unfinished run, for `raftchaos suite watch RUN`."] = None
     last_run: Annotated[LastRun | None, "The latest run that has finished."] = None
@@ -67,6 +77,7 @@ def status_of_saved(suite: SuiteView, generation: int, *, spec_suspends: bool) -
         observed_generation=generation,
         suite=suite.name,
         suspended_by=suspended_by,
+        cells=_cell_counts(suite.counts),
         next_run_time=format_timestamp(upcoming_ms[0] / 1000) if upcoming_ms else None,
         current_run=unfinished_ids[-1] if unfinished_ids else None,
         last_run=next(filter(None, map(_result_of, suite.runs)), None),
@@ -76,12 +87,18 @@ def status_of_saved(suite: SuiteView, generation: int, *, spec_suspends: bool) -
 def _result_of(run: SuiteRunRow) -> LastRun | None:
     if run.ended_ms is None or run.exit_code is None:
         return None
-    counts = run.counts
     return LastRun(
         id=run.id,
         end_time=format_timestamp(run.ended_ms / 1000),
         exit_code=run.exit_code,
-        tested=counts.tested,
+        tested=run.counts.tested,
+        stop_reason=None if run.stop_reason is None else run.stop_reason.value,
+        **asdict(_cell_counts(run.counts)),
+    )
+
+
+def _cell_counts(counts: SuiteCounts) -> CellCounts:
+    return CellCounts(
         applicable=counts.applicable,
         passed=counts.passed,
         failed=counts.failed,

@@ -147,7 +147,7 @@ def _check_services(plan: SuitePlan, policy: OperatorPolicy, origin: Origin, pro
 
     A fault on a link affects only the caller's pods, so a dependency's namespace counts only if it may be restarted.
     """
-    exclusions = Exclusions(plan, SeenSystem({}).within(plan.namespace))
+    exclusions = Exclusions(plan, SeenSystem({}))
     namespaces = set()
     for service in plan.services or ():
         path = ("spec", "services", service.name)

@@ -1973,20 +1973,10 @@ spec:
                 enum:
                 - Spec
                 - Cluster
-              nextRunTime:
-                description: When the schedule starts the next run.
-                type: string
-                format: date-time
-              currentRun:
-                description: The ID of the unfinished run, for `raftchaos suite watch RUN`.
-                type: string
-              lastRun:
-                description: The latest run that has finished.
+              cells:
+                description: The cells of the suite by their latest result.
                 type: object
                 required:
-                - id
-                - endTime
-                - exitCode
                 - applicable
                 - passed
                 - failed
@@ -1997,19 +1987,6 @@ spec:
                 - gone
                 - untested
                 properties:
-                  id:
-                    description: The run's ID, for `raftchaos suite show RUN`.
-                    type: string
-                  endTime:
-                    description: When the run ended.
-                    type: string
-                    format: date-time
-                  exitCode:
-                    description: The exit code that `raftchaos run` would have had.
-                    type: integer
-                  tested:
-                    description: The cells that this run has tested.
-                    type: integer
                   applicable:
                     description: The cells that passed, failed, are accepted or were inconclusive.
                     type: integer
@@ -2043,6 +2020,80 @@ spec:
                   untested:
                     description: The services and links in the tested namespaces that the suite does not know.
                     type: integer
+              nextRunTime:
+                description: When the schedule starts the next run.
+                type: string
+                format: date-time
+              currentRun:
+                description: The ID of the unfinished run, for `raftchaos suite watch RUN`.
+                type: string
+              lastRun:
+                description: The latest run that has finished.
+                type: object
+                required:
+                - applicable
+                - passed
+                - failed
+                - newlyFailed
+                - accepted
+                - couldNotTell
+                - notRun
+                - gone
+                - untested
+                - id
+                - endTime
+                - exitCode
+                properties:
+                  applicable:
+                    description: The cells that passed, failed, are accepted or were inconclusive.
+                    type: integer
+                  passed:
+                    description: The cells that passed.
+                    type: integer
+                  failed:
+                    description: The cells whose failure is not accepted.
+                    type: integer
+                  newlyFailed:
+                    description: The failed cells that had passed before.
+                    type: integer
+                  accepted:
+                    description: The cells whose failure is accepted.
+                    type: integer
+                  couldNotTell:
+                    description: The cells that lack the evidence for a verdict.
+                    type: integer
+                  weaker:
+                    description: The cells whose figures have become worse.
+                    type: integer
+                  notRun:
+                    description: The cells that have never run.
+                    type: integer
+                  outdated:
+                    description: The cells whose result is too old to count.
+                    type: integer
+                  gone:
+                    description: The cells whose service or dependency runs nowhere.
+                    type: integer
+                  untested:
+                    description: The services and links in the tested namespaces that the suite does not know.
+                    type: integer
+                  id:
+                    description: The run's ID, for `raftchaos suite show RUN`.
+                    type: string
+                  endTime:
+                    description: When the run ended.
+                    type: string
+                    format: date-time
+                  exitCode:
+                    description: The exit code that `raftchaos run` would have had.
+                    type: integer
+                  tested:
+                    description: The cells that this run has tested.
+                    type: integer
+                  stopReason:
+                    description: 'Why the run ended early: cancelled, halted, frozen, outOfTime, abandoned, tokenInvalid,
+                      restored, stateFull.'
+                    type: string
         x-kubernetes-validations:
         - rule: size(self.metadata.name) <= 63 && self.metadata.name.matches('^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$')
           message: expected a name of at most 63 lower-case letters, digits and inner hyphens
@@ -2065,27 +2116,27 @@ spec:
       priority: 0
     - name: Passed
       type: integer
-      jsonPath: .status.lastRun.passed
+      jsonPath: .status.cells.passed
       priority: 0
     - name: Failed
       type: integer
-      jsonPath: .status.lastRun.failed
+      jsonPath: .status.cells.failed
       priority: 0
     - name: Of
       type: integer
-      jsonPath: .status.lastRun.applicable
+      jsonPath: .status.cells.applicable
       priority: 0
     - name: Not run
       type: integer
-      jsonPath: .status.lastRun.notRun
+      jsonPath: .status.cells.notRun
       priority: 0
     - name: Outdated
       type: integer
-      jsonPath: .status.lastRun.outdated
+      jsonPath: .status.cells.outdated
       priority: 0
     - name: Untested
       type: integer
-      jsonPath: .status.lastRun.untested
+      jsonPath: .status.cells.untested
       priority: 0
     - name: Suite
       type: string

@@ -214,6 +214,13 @@ def _check_replacement(existing: SavedSuite | None, new: SavedSuite, body: SaveS
     current_digest = None if existing is None else existing.digest
     if current_digest == new.digest:
         return
+    if existing is not None and existing.suite.has_impersonation and body.impersonation is None:
+        # The resource would no longer say what runs, and its author's choices would run with the caller's rights.
+        raise Conflict(
+            f"the suite {new.name} belongs to a ChaosSuite resource in Kubernetes",
+            hint="edit that resource, or save the suite under another name",
+            details={"suite": new.name},
+        )
     if body.replaced_digest is not None:
         if current_digest != body.replaced_digest:
             change = "was removed" if existing is None else f"was changed by {existing.saved_by or 'somebody else'}"

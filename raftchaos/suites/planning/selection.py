@@ -46,6 +46,7 @@ class Exclusions:
     """What a suite must not affect."""
 
     def __init__(self, plan: SuitePlan, system: SeenSystem) -> None:
+        system = system.within(plan.namespace)
         self._system = system
         self._never = {full_name for name in plan.never for full_name in system.all_names(name)}
         self._skipped = Selectors(plan.skip, system)

@@ -36,7 +36,7 @@ def plan_view(
         NotFound: The suite has no cell of that name.
         UsageError: That cell is handwritten.
     """
-    system = SeenSystem(seen)
+    system = SeenSystem(seen).within(suite.plan.namespace)
     exclusions = Exclusions(suite.plan, system)
     cells = suite_cells(suite, seen, environments)
     return SuitePlanView(

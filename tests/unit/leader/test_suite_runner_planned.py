@@ -3,11 +3,13 @@
 from collections.abc import Iterator
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.cluster.admission import admission
 from raftchaos.cluster.state.suite_runs import Attempt
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.common.errors import Refused
+from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.experiments.schedules import ScheduleTiming, SuiteSchedule
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import SavedSuite, StopReason, SystemPart
@@ -198,6 +200,18 @@ def test_a_standing_failure_counts_until_the_file_accepts_it(cluster, nightly):
     save(cluster, planned_suite(SIX_SERVICES, skip=ONLY_SLOW, accepted=[{"service": "s0", "reason": "It is known."}]))
     counts = matrix_view(cluster.state, "weekly", cluster.now_ms).counts
     assert (counts.passed, counts.accepted, list(alerting_cells(cluster.state))) == (5, 1, [])
+
+
+def test_a_resource_silences_no_alert_outside_its_namespace(cluster):
+    cluster.script["shop-db-slow"] = [results.FAILS]
+    cluster.accept("alone", cell_experiment("shop-db-slow"))
+    cluster.finish("alone")
+    cluster.record_cells()
+    suite = planned_suite({"team/web": ["team/db"]}, never=["shop"])
+    save(cluster, replace(suite, plan=replace(suite.plan, namespace="team"), impersonation=Impersonation("bob")))
+    assert [cell.experiment for cell in alerting_cells(cluster.state)] == ["shop-db-slow"]
+    save(cluster, suite)
+    assert not list(alerting_cells(cluster.state))
 
 
 def test_old_passes_are_counted_apart_but_an_old_failure_stays(cluster):

@@ -90,6 +90,7 @@ class FakePeers:
         self.saved: dict[str, ResolvedSuite] = {}
         self.impersonation: Impersonation | None = None
         self.runs: tuple[SuiteRunRow, ...] = ()
+        self.counts = SuiteCounts()
         self.cancelled: list[str] = []
         self.has_quorum = True
         self.is_suspended: bool | None = None
@@ -121,7 +122,8 @@ class FakePeers:
         schedule = None
         if self.is_suspended is not None:
             schedule = SimpleNamespace(suspended=self.is_suspended, owner="operator", upcoming_ms=(), firings=())
-        return cast(SuiteView, SimpleNamespace(name=name, schedule=schedule, missing_secrets=(), runs=self.runs))
+        view = SimpleNamespace(name=name, schedule=schedule, missing_secrets=(), runs=self.runs, counts=self.counts)
+        return cast(SuiteView, view)
 
     async def remove_suite(self, name: str) -> None:
         del self.saved[(await self.suite(name)).name]
@@ -363,6 +365,13 @@ async def test_the_status_has_the_counts_of_the_last_finished_run(operator: Oper
     operator.resource["status"] = to_builtins(replace(status, last_run=replace(status.last_run, outdated=None)))
     assert (await operator.reconcile()).status == status
     assert operator.events == [("Saved", False), ("RunFinished", True)]
+
+
+async def test_the_status_counts_the_cells_without_a_current_result_apart(operator: Operator) -> None:
+    operator.peers.counts = SuiteCounts(passed=3, failed=1, not_run=6, outdated=7)
+    cells = (await operator.apply(planned({"web": {"dependencies": ["db"]}}))).status.cells
+    assert cells is not None
+    assert (cells.passed, cells.applicable, cells.not_run, cells.outdated) == (3, 4, 6, 7)
 
 
 async def test_a_suite_waits_for_the_cluster_and_is_saved_again_if_lost(operator: Operator) -> None:
