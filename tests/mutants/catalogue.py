@@ -68,6 +68,7 @@ FAILED_NODES = "unit/cluster/autopilot/test_failed_nodes.py"
 AUTOPILOT = "simulation/test_autopilot.py"
 SUITE_STATE = "unit/cluster/state_machine/apply/test_suites.py"
 SUITE_RULES = "unit/leader/test_suite_runner.py"
+PLANNED_SUITES = "unit/leader/test_suite_runner_planned.py"
 SUITE_SEEDS = "simulation/test_seeds.py::test_the_runs_of_suites_meet_every_situation"
 OBSERVERS = f"{TRANSCRIPT}[observers_follow_the_next_leader]"
 REPLACED = f"{TRANSCRIPT}[a_removed_node_comes_back_as_a_new_member]"
@@ -195,12 +196,12 @@ MUTANTS = (
     ),
     Mutant(
         "the callers of a broken service get no further fault",
-        "suites.runs.order:affected_services",
+        "suites.runs.order:CallGraph.affected_by",
         "",
         SUITE_RULES,
         "return {broken_service}",
     ),
-    Mutant("what is gone gets no fault", "suites.runs.order:is_gone", "", SUITE_RULES, "return False"),
+    Mutant("what is gone gets no fault", "suites.runs.order:gone_experiments", "", SUITE_RULES, "return set()"),
     Mutant(
         "a cell that has passed or failed is not repeated",
         "suites.runs.order:_needs_attempt",
@@ -210,10 +211,10 @@ MUTANTS = (
     ),
     Mutant(
         "a cell that cannot end within the window does not start",
-        "suites.runs.order:next_attempt",
-        "expected_ms",
+        "suites.runs.order:_choose_for_window",
+        "",
         SUITE_RULES,
-        "True",
+        "return list(pending)",
     ),
     Mutant(
         "a repetition waits until the previous task is no confounder",
@@ -224,10 +225,30 @@ MUTANTS = (
     ),
     Mutant(
         "a run with a window begins with the most urgent cells",
-        "suites.runs.order:_urgency",
+        "suites.runs.start:HistoryReader.history",
         "",
         SUITE_RULES,
-        "return False, 0",
+        "return EntryHistory()",
+    ),
+    Mutant(
+        "a task that was planned before a save does not start",
+        "cluster.state_machine.apply.suite_runs:start_suite_task",
+        "revision",
+        PLANNED_SUITES,
+    ),
+    Mutant(
+        "a saved exclusion ends the current fault",
+        "suites.runs.next_step:_is_excluded",
+        "",
+        PLANNED_SUITES,
+        "return False",
+    ),
+    Mutant(
+        "a protected service gets no fault",
+        "suites.planning.selection:Exclusions.is_protected",
+        "",
+        PLANNED_SUITES,
+        "return False",
     ),
     Mutant(
         "a cell that could not tell for a temporary reason is repeated",

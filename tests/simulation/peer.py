@@ -241,10 +241,9 @@ class PeerProcess:
         surroundings = SimulatedSurroundings(machine)
         self.cell_recorder = CellRecorder(peer, surroundings.judge, acting=lambda: self.leader.acting)
         suite_support = SuiteSupport(
-            compare=surroundings.compare,
-            estimate_seconds=lambda experiment: 1.0,
+            watch_services=surroundings.watch_services,
             restart_experiment=simulated_restart,
-            resolve_pods=_without_pods,
+            resolve_pods=surroundings.look_up_services,
             check_targets=surroundings.check_targets,
             ask_for_warnings=_no_warnings,
         )

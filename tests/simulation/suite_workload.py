@@ -1,23 +1,24 @@
-"""Simulated users of suites, who submit, schedule, attend, abandon, resume and cancel runs beside the other users."""
+"""Simulated users of suites, who edit them, and submit, schedule, attend, abandon, resume and cancel their runs."""
 
 from collections.abc import Callable
 
 from raftchaos.cluster.state.suite_runs import WINDOW_MARGIN_MS, SuiteRunOptions
 from raftchaos.cluster.state_machine import commands as c
-from raftchaos.common.node_selection import TargetRule
 from raftchaos.experiments.cell_definition import CellDefinition
-from raftchaos.experiments.resolved import ResolvedOrchestration, SafetyLimits
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.schedules import ScheduleTiming, SuiteSchedule
-from raftchaos.experiments.statuses import CoordinationMode
+from raftchaos.experiments.suite_plan import CellEvent, CellSelector, ServiceSettings, SuitePlan
 from raftchaos.experiments.suites import SUITE_RENEWAL_SECONDS, ResolvedSuite, SavedSuite
-from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
-from tests.simulation.effects import BURN
+from raftchaos.faults.spec.traffic_access import Consent
 from tests.simulation.peer import PeerProcess
+from tests.simulation.suites import CALLS, simulated_experiment
 from tests.simulation.workload import Workload
 
 CELLS = ("front-shop-slow", "shop-db-slow", "shop-db-down", "mail-db-slow")
 OPEN_RUNS = 2
-TASK_DEADLINE = 15.0
+OWN_ESTIMATE_SECONDS = 22
+PLANNED_ESTIMATE_SECONDS = 37
+"""The time that a window must have for a cell that has never run."""
 RENEWAL_COUNTS = (0, 0, 1, 100)
 """How often a command renews its lease before it is killed."""
 
@@ -29,7 +30,8 @@ class SuiteWorkload(Workload):
         state = self._cluster.checks.state.state
         return [
             (0.50 if len(state.suite_runs) < OPEN_RUNS else 0.0, self._submit_run),
-            (0.05 if not state.suites else 0.0, self._schedule_suite),
+            (0.05 if not any(saved.schedule for saved in state.suites.values()) else 0.0, self._schedule_suite),
+            (0.08 if state.suite_runs else 0.0, self._edit_suite),
             (0.01 if state.suite_runs else 0.0, self._cancel_run),
             (0.03 if self._open_tasks() < OPEN_RUNS else 0.0, self._submit_cell),
             (0.02, self._cancel),
@@ -71,28 +73,44 @@ class SuiteWorkload(Workload):
         experiment = self._cell("other-db-slow")
         self._request(peer, f"submit {task}", lambda target: target.services.submit(task, experiment), lambda _: None)
 
+    def _edit_suite(self, peer: PeerProcess) -> None:
+        """Save another suite under the name of one that runs or waits."""
+        state = self._cluster.checks.state.state
+        name = self._rng.choice(list(state.suite_runs.values())).name
+        saved = SavedSuite(self._suite(name), state.suites[name].schedule if name in state.suites else None)
+        self._execute(peer, f"edit the suite {name}", c.SaveSuite(saved))
+
     def _suite(self, name: str) -> ResolvedSuite:
         rng = self._rng
         has_window = rng.random() < 0.3
+        is_planned = rng.random() < 0.6
+        own_count = rng.randint(0, 1) if is_planned else rng.randint(2, len(CELLS))
+        estimate_seconds = PLANNED_ESTIMATE_SECONDS if is_planned else OWN_ESTIMATE_SECONDS
+        may_restart_services = rng.random() < 0.5
         return ResolvedSuite(
             name,
-            tuple(map(self._cell, rng.sample(CELLS, rng.randint(2, len(CELLS))))),
-            window_seconds=WINDOW_MARGIN_MS / 1000 + rng.uniform(1.0, 8.0) if has_window else None,
-            may_restart_services=rng.random() < 0.5,
+            tuple(map(self._cell, rng.sample(CELLS, own_count))),
+            window_seconds=WINDOW_MARGIN_MS / 1000 + estimate_seconds + rng.uniform(1.0, 8.0) if has_window else None,
+            may_restart_services=may_restart_services,
+            plan=self._plan(may_restart_services) if is_planned else SuitePlan(),
+        )
+
+    def _plan(self, may_restart_services: bool) -> SuitePlan:
+        """Return a plan of a few cells. Each link gets "slow", and "errors" once it was seen to speak HTTP."""
+        rng = self._rng
+        services = [
+            ServiceSettings(service, tuple(rng.sample(CALLS[service], rng.randint(1, len(CALLS[service])))))
+            for service in rng.sample(list(CALLS), rng.randint(1, 2))
+        ]
+        skip = [CellSelector(event=event) for event in CellEvent if event not in (CellEvent.SLOW, CellEvent.ERRORS)]
+        if rng.random() < 0.3:
+            skip.append(CellSelector(service=rng.choice(list(CALLS))))
+        return SuitePlan(
+            services=tuple(services),
+            allow=(Consent.RESTART_SERVICE,) if may_restart_services else (),
+            never=(rng.choice(("db", "cache", "shop")),) if rng.random() < 0.3 else (),
+            skip=tuple(skip),
         )
 
     def _cell(self, name: str) -> ResolvedOrchestration:
-        service, dependency, fault = name.split("-")
-        step = ResolvedStep(
-            "s0", "simulated", (ResolvedFault(BURN, {"part": "cpu"}),), self._rng.choice((0.2, 0.6, 2.0))
-        )
-        return ResolvedOrchestration(
-            name=name,
-            mode=CoordinationMode.PARALLEL,
-            targets=TargetRule(count=self._rng.choice((1, 2))),
-            steps=(step,),
-            limits=SafetyLimits(),
-            deadline_seconds=TASK_DEADLINE,
-            seed=self._rng.randrange(1_000),
-            cell=CellDefinition(service, dependency, fault),
-        )
+        return simulated_experiment(name, CellDefinition(*name.split("-")), self._rng)

@@ -33,6 +33,9 @@ SUITE_SECONDS = 12.0
 SUITE_SITUATIONS = {
     "repetition",
     "restart",
+    "planned cell",
+    "task after an edit",
+    "task that an edit has cancelled",
     "task of a later leader",
     *(f"end {reason}" for reason in ("complete", "cancelled", "halted", "outOfTime", "abandoned")),
 }

@@ -1,7 +1,8 @@
 """Check each task that a suite run starts against the log, without trusting what the run has noted.
 
 A cell gets a second task only if its first could not tell. The tasks of suite runs never overlap, and none starts after
-a halt or a cancellation, outside its window, or without its lease. No service is restarted without the consent.
+a halt or a cancellation, outside its window, or without its lease. No service is restarted without the consent. A
+cell starts only if the version of its suite that was saved last lists it, and a complete run has left out none.
 """
 
 from collections import Counter, defaultdict
@@ -13,7 +14,7 @@ from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.common.errors import RaftchaosError
-from raftchaos.experiments.suites import SUITE_LEASE_SECONDS
+from raftchaos.experiments.suites import SUITE_LEASE_SECONDS, ResolvedSuite
 from raftchaos.raft.replicated_log import CommittedEntry
 from tests.simulation.suites import RESTART, simulated_cell
 lazy from tests.simulation.cluster import Cluster
@@ -29,6 +30,9 @@ class SuiteCheck:
         self._all_tasks: set[str] = set()
         self._stopped: set[str] = set()
         self._renewed_ms: dict[str, int] = {}
+        self._suites: dict[str, ResolvedSuite] = {}
+        """The suite that each run must follow."""
+        self._edited: set[str] = set()
         self._first_terms: dict[str, int] = {}
         self.counts: Counter[str] = Counter()
         """How often each situation has occurred, which shows that the seeds are not trivial."""
@@ -43,9 +47,17 @@ class SuiteCheck:
             return
         for run_id in after.suite_runs.keys() - before.suite_runs.keys():
             self._renewed_ms[run_id] = after.suite_runs[run_id].submitted_ms
+            name = after.suite_runs[run_id].name
+            self._suites[run_id] = command.suite if isinstance(command, c.SubmitSuiteRun) else before.suites[name].suite
         if after.halted:
             self._stopped.update(after.suite_runs)
         match command:
+            case c.SaveSuite(saved=saved):
+                run_ids = [run.id for run in before.suite_runs.values() if run.name == saved.name]
+                self._suites.update(dict.fromkeys(run_ids, saved.suite))
+                self._edited.update(run_ids)
+            case c.CancelSuiteTask():
+                self.counts["task that an edit has cancelled"] += 1
             case c.CancelSuiteRun(id=run_id):
                 self._stopped.add(run_id)
             case c.RenewSuiteRun(id=run_id) if run_id in after.suite_runs:
@@ -57,7 +69,7 @@ class SuiteCheck:
                 self._check_end(after, after.finished_suite_runs[run_id])
 
     def _check_start(self, before: ClusterState, run: SuiteRun, task: Task) -> None:
-        assert run.suite is not None
+        suite = self._suites[run.id]
         name = task.orchestration.name
         earlier_tasks = self._tasks[run.id, name]
         lease_ends_ms = self._renewed_ms[run.id] + 1000 * SUITE_LEASE_SECONDS
@@ -66,13 +78,18 @@ class SuiteCheck:
             "outside its window": run.window_ends_ms is not None and task.submitted_ms >= run.window_ends_ms,
             "without its lease": run.options.is_attended and task.submitted_ms >= lease_ends_ms,
             "beside another task of a suite": not self._all_tasks.isdisjoint(before.tasks),
-            "without the consent to a restart": name == RESTART and not run.suite.may_restart_services,
+            "without the consent to a restart": name == RESTART and not suite.may_restart_services,
+            "although its suite does not list it": name != RESTART and name not in _listed(suite, "slow", "errors"),
             "although its cell needs no further task": name != RESTART and not _may_follow(before, earlier_tasks),
         }
         for problem, is_present in problems.items():
             if is_present:
                 self._world.violated("SUITE", f"{run.id} has started {task.id} {problem}")
         self.counts["restart" if name == RESTART else "repetition" if earlier_tasks else "cell"] += 1
+        if name != RESTART and suite.experiment(name) is None:
+            self.counts["planned cell"] += 1
+        if run.id in self._edited:
+            self.counts["task after an edit"] += 1
         if self._first_terms.setdefault(run.id, before.term) != before.term:
             self.counts["task of a later leader"] += 1
         earlier_tasks.append(task.id)
@@ -85,8 +102,33 @@ class SuiteCheck:
             tasks = self._tasks[run.id, entry.experiment]
             if tasks and (tasks[-1] in state.tasks or entry.result is None or entry.result.task != tasks[-1]):
                 self._world.violated("SUITE", f"{run.id} has ended without the result of {tasks[-1]}")
-            if not (entry.result or entry.refusal or run.stop_reason or has_broken_service):
-                self._world.violated("SUITE", f"{run.id} has left out {entry.experiment} for no reason")
+        attempted = {entry.experiment for entry in run.entries if entry.result or entry.refusal}
+        left_out = _listed(self._suites[run.id], "slow") - attempted
+        if left_out and not (run.stop_reason or has_broken_service):
+            self._world.violated("SUITE", f"{run.id} has left out {sorted(left_out)} for no reason")
+        has_tested = any(self._tasks[run.id, entry.experiment] for entry in run.entries)
+        if run.outcome is not None and run.outcome.exit_code == 0 and not has_tested:
+            self._world.violated("SUITE", f"{run.id} has passed without a task of its own")
+
+
+def _listed(suite: ResolvedSuite, *events: str) -> set[str]:
+    """Return the names of a suite's experiments and of these events at its links, without asking the planner."""
+    plan = suite.plan
+    names = {experiment.name for experiment in suite.experiments}
+    for service in plan.services or ():
+        names |= {f"{service.name}-{dependency}-{event}" for dependency in service.dependencies for event in events}
+    skipped_services = {selector.service for selector in plan.skip}
+    skipped_events = {"down"} if plan.skip else set()
+    listed = set()
+    for name in names:
+        service, dependency, event = name.split("-")
+        if (
+            {service, dependency}.isdisjoint(plan.never)
+            and service not in skipped_services
+            and event not in skipped_events
+        ):
+            listed.add(name)
+    return listed
 
 
 def _may_follow(state: ClusterState, earlier_tasks: list[str]) -> bool:

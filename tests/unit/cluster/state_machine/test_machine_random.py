@@ -28,12 +28,14 @@ from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
 from raftchaos.cluster.state.redirects import SwitchOutcome
 from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state.runs import Survival
+from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.cluster.state.suite_runs import (
     Attempt,
     Comparison,
     EntryHistory,
     EntryResult,
     KeptResult,
+    SuiteEntry,
     SuiteRunOptions,
 )
 from raftchaos.cluster.state.task_summary import FinishedTask
@@ -436,6 +438,11 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     Comparison | None: st.none() | st.just({}),
     tuple[KeptResult, ...]: st.lists(st.tuples(st.just("test"), st.booleans(), st.booleans()), max_size=2),
     EntryResult: st.fixed_dictionaries({"task": _TEXT, "endedMs": st.just(1), "exitCode": st.integers(0, 6)}),
+    SuiteEntry | None: st.none() | st.fixed_dictionaries({"experiment": _TEXT, "attempts": st.integers(0, 3)}),
+    tuple[SeenService, ...]: st.lists(
+        st.fixed_dictionaries({"name": _TEXT, "kind": st.just("unit"), "nodes": st.just([]), "seenDay": st.just(1)})
+    ),
+    tuple[str, ...]: st.lists(_TEXT, max_size=2),
     StopReason: _STOP_REASONS,
     StopReason | None: st.none() | _STOP_REASONS,
     SuiteOutcome: st.just({"counts": {}, "exitCode": 0}),

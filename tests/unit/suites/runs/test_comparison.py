@@ -12,8 +12,10 @@ from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.suites import ResolvedSuite, SystemPart
 from raftchaos.faults.results.service_map import ServiceMap
 from raftchaos.faults.spec.resolved import ResolvedFault
-from raftchaos.leader.suite_runner import watch_and_compare
-from tests.support.core.state_machine_driver import orchestration, step
+from raftchaos.leader.suite_runner import watch_when_free
+from raftchaos.suites.planning.discovery_memory import memory_commands
+from raftchaos.suites.runs.comparison import compare_with_system, needs_service_map
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, step
 from tests.support.core.suite_cluster import suite_of
 from tests.support.service_maps import map_of_links
 from tests.support.virtual_time import run_virtually
@@ -24,37 +26,41 @@ def selecting(service: str) -> ResolvedOrchestration:
     return orchestration("parallel", step("one", faults=faults), cell=CellDefinition(service, "db", "slow"))
 
 
-def compare(suite: ResolvedSuite, *answers: ServiceMap | Busy) -> Comparison | None:
-    remaining = list(answers)
-    results = []
+def compare(suite: ResolvedSuite, service_map: ServiceMap) -> Comparison | None:
+    """Return the comparison in a cluster whose only live node is n1."""
+    driver = StateMachineDriver(1)
+    for command in memory_commands({}, service_map, driver.now_ms):
+        driver.must(command)
+    return compare_with_system(driver.state, service_map, suite, driver.now_ms)
+
+
+def test_the_comparison_waits_for_a_busy_node() -> None:
+    answers = [Busy("watching"), map_of_links("mail db")]
+    maps = []
 
     async def read_map(seconds: int) -> ServiceMap:
-        answer = remaining.pop(0)
+        answer = answers.pop(0)
         if isinstance(answer, Busy):
             raise answer
         return answer
 
     async def main() -> None:
-        results.append(await watch_and_compare(read_map, suite, lambda node: node != "dead"))
+        maps.append(await watch_when_free(read_map))
 
     run_virtually(main)
-    return results[0]
-
-
-def test_the_comparison_waits_for_a_busy_node() -> None:
-    comparison = compare(suite_of(selecting("shop"), known=()), Busy("watching"), map_of_links("mail db"))
+    comparison = compare(suite_of(selecting("shop"), known=()), maps[0])
     assert comparison == Comparison((SystemPart("mail"),), 1, (SystemPart("shop"),))
 
 
 def test_a_live_node_that_does_not_answer_may_run_something_untested() -> None:
     suite = suite_of(selecting("shop"), known=())
-    partial_map = replace(map_of_links("shop db"), missing_nodes=(MissingNode("n2", "it is busy"),))
+    partial_map = replace(map_of_links("shop db"), missing_nodes=(MissingNode("n1", "it is busy"),))
     assert compare(suite, partial_map) is None
     assert compare(suite, replace(partial_map, missing_nodes=(MissingNode("dead", "it is down"),))) == Comparison()
 
 
 def test_a_cell_whose_service_is_only_a_label_is_never_gone() -> None:
-    assert compare(suite_of("shop-db-slow")) == Comparison()
+    assert not needs_service_map(suite_of("shop-db-slow"))
     assert compare(suite_of("shop-db-slow", known=()), map_of_links("sshd db")) == Comparison()
 
 

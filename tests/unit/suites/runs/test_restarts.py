@@ -10,7 +10,7 @@ from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.spec.resolved import ResolvedFault
 from raftchaos.suites.runs.restarts import restart_after
 from tests.support.core.state_machine_driver import orchestration, step
-from tests.support.core.suite_cluster import suite_of
+from tests.support.core.suite_cluster import planned_suite, suite_of
 
 
 def selecting(service: str) -> ResolvedOrchestration:
@@ -26,3 +26,10 @@ def test_a_service_is_restarted_where_it_was_seen_to_break() -> None:
     entry = SuiteEntry(experiment.name, cell=experiment.cell, result=result)
     restart = restart_after(ClusterState(), SuiteRun("run", "weekly", 0, suite_of(experiment), (entry,)), entry)
     assert (restart.targets.names, restart.services) == (("n2",), ["shop"])
+
+
+def test_a_planned_service_is_restarted_by_its_command_even_if_no_cell_has_that() -> None:
+    suite = planned_suite({"shop": {"dependencies": ["db"], "restartCommands": {"shop": "restart-shop --now"}}})
+    entry = SuiteEntry("shop-db-slow", cell=CellDefinition("shop", "db", "slow"))
+    restart = restart_after(ClusterState(), SuiteRun("run", "weekly", 0, suite, (entry,)), entry)
+    assert list(restart.steps[0].faults[0].parameters["command"]) == ["restart-shop", "--now"]

@@ -122,14 +122,23 @@ def test_a_submission_is_idempotent_and_refused_by_a_halt_or_a_freeze(cluster: S
     assert_refused(cluster.do(c.SubmitSuiteRun("halted", suite_of(SLOW))), "halted")
 
 
-def test_space_is_reserved_for_the_worst_case(cluster: SuiteCluster) -> None:
+def test_space_is_reserved_only_for_the_next_result(cluster: SuiteCluster) -> None:
     large = suite_of(*(f"service{number}-db-slow" for number in range(300)))
     cluster.check_all = False
-    free_bytes = admission.free_bytes(cluster.state)
-    cluster.begin(large, "first")
-    assert free_bytes - admission.free_bytes(cluster.state) > 300 * suite_runs.MAX_RESULT_BYTES
-    cluster.begin(large, "second")
-    assert_refused(cluster.do(c.SubmitSuiteRun("third", large)), "refused", "bytes")
+    for number in range(suite_runs.MAX_UNFINISHED_SUITE_RUNS):
+        cluster.begin(large, f"run-{number}")
+    cluster.advance_until(lambda: len(cluster.started) == 2)
+    run = cluster.state.suite_runs["run-0"]
+    assert suite_runs.MAX_RESULT_BYTES < run.reserved_bytes - len(pack(run)) < 5 * suite_runs.MAX_RESULT_BYTES
+
+
+def test_a_run_stops_when_the_state_has_no_space_for_a_result(cluster: SuiteCluster, monkeypatch) -> None:
+    cluster.begin(suite_of(SLOW, DOWN))
+    cluster.advance_until(lambda: cluster.started)
+    monkeypatch.setattr(admission, "free_bytes", lambda state: 0)
+    view = cluster.wait()
+    assert (cluster.started, view.stop_reason, view.exit_code) == ([SLOW], StopReason.STATE_FULL, 4)
+    assert_refused(cluster.do(c.SubmitSuiteRun("second", suite_of(SLOW))), "refused", "bytes")
 
 
 def test_old_runs_keep_only_their_counts(cluster: SuiteCluster, monkeypatch: pytest.MonkeyPatch) -> None:
