@@ -64,6 +64,7 @@ COMMAND_SECTIONS: dict[str, dict[str, str]] = {
         "suite": "Let the cluster run a folder of experiments on a schedule.",
         "halt": "Revert every fault at once and start nothing more.",
         "resume": "Lift the halt.",
+        "repaired": "Declare that a service that was left broken works again.",
         "task": "List, watch and control experiments that were submitted.",
         "report": "Write the report of a finished task, such as HTML or JUnit.",
     },

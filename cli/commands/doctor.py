@@ -29,6 +29,7 @@ lazy from raftchaos.client.api_client import Client
 lazy from raftchaos.peer.local.preflight import PreflightCheck, check_disk, check_machine
 
 _PEER_TIMEOUT_SECONDS: Final = 2.0
+_MAX_PROBLEMS: Final = 3
 _AFFECTED_WITHOUT_PEER: Final = ("commands that contact it",)
 """The text for the column "does not work" when a peer cannot be called. In this text, "it" is the peer."""
 
@@ -145,4 +146,8 @@ async def _check_peer(address: str, required: bool, start_command: str) -> Prefl
         observed = f"{description}, but {'; '.join(status.unsafe_reasons)}"
         fix = f"see `raftchaos status --peer {address}`, and wait or remove the cause"
         return PreflightCheck(check_name, "limited", observed, ("starting experiments safely",), fix)
+    if status.problems:
+        observed = " ".join([f"{description}.", *(problem.summary for problem in status.problems[:_MAX_PROBLEMS])])
+        fix = f"`raftchaos status --peer {address}` lists the problems, and says what to do"
+        return PreflightCheck(check_name, "limited", observed, ("testing these services",), fix)
     return PreflightCheck(check_name, "ok", description)

@@ -25,6 +25,7 @@ from raftchaos.common.text import format_names
 lazy from raftchaos.client.api_client import Client
 lazy from raftchaos.client.messages.cluster import ClusterStatus, NodeView
 lazy from raftchaos.client.state_difference import describe_difference, difference_remedy
+lazy from raftchaos.experiments.suites import SuiteRunStatus
 lazy from raftchaos.raft.no_quorum import full_disk_remedy
 lazy from raftchaos.raft.quorum import Quorum
 
@@ -38,7 +39,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 @click.option("--node", metavar="NAME", shell_complete=complete_node, help="List only this node and its warnings.")
 @client_options
 def command(strong: bool, wait: bool, node: str | None, peers: str, output: str) -> None:
-    """Show the leader, the quorum, halts, the health and warnings of all nodes, and what will run out next.
+    """Show the leader, the quorum, halts, problems, the health and warnings of all nodes, and what will run out next.
 
     \b
     Examples:
@@ -120,6 +121,8 @@ def status_parts(status: ClusterStatus) -> list[Any]:
     if (text := autopilot_text(status)) is not None:
         rows.add_row("autopilot", text)
     rows.add_row("tasks", f"{status.tasks_unfinished} unfinished, {status.tasks_finished} finished")
+    for label, text in _suite_rows(status):
+        rows.add_row(label, text)
     notification_counts = status.notifications
     if notification_counts.pending or notification_counts.dropped:
         rows.add_row(
@@ -137,6 +140,17 @@ def status_parts(status: ClusterStatus) -> list[Any]:
         rows.add_row("objectives", objectives_text(status.objectives))
     rows.add_row("halted", "[red]yes[/]" if status.halted else "no")
     return [rows, *status_notes(status)]
+
+
+def _suite_rows(status: ClusterStatus) -> list[tuple[str, str]]:
+    """Return the label and the text of a row for each unfinished suite run, and of one for the suspended suites."""
+    rows = []
+    for position, run in enumerate(status.suite_runs):
+        activity = "waiting" if run.status is SuiteRunStatus.PENDING else run.status
+        rows.append(("" if position else "suite runs", f"{escape(run.id)} of {escape(run.suite)}: {activity}"))
+    if status.suspended_suites:
+        rows.append(("suspended suites", f"[yellow]{escape(format_names(status.suspended_suites))}[/]"))
+    return rows
 
 
 def _voters_text(quorum: Quorum) -> str:
@@ -159,6 +173,7 @@ def status_notes(status: ClusterStatus) -> list[Any]:
     ]
     if status.halts:
         parts.append("`raftchaos resume` lifts the halt")
+    parts += [f"[red]problem[/] {escape(problem.summary)} {escape(problem.remedy)}" for problem in status.problems]
     parts += exposed_key_lines(status.exposed_ca_key)
     parts += [f"[yellow]note[/] {escape(reason)}" for reason in status.reasons]
     parts += [line for group in group_warnings(status.warnings) for line in group.lines()]

@@ -14,6 +14,7 @@ from raftchaos.cli.views.output import escape, format_utc, print_note, show, tab
 from raftchaos.common.errors import Conflict, UsageError
 from raftchaos.common.network.address import is_loopback, parse_address
 from raftchaos.common.system.files import write_atomically
+from raftchaos.common.text import join_names
 lazy from raftchaos.client.api_client import Client
 lazy from raftchaos.client.messages.access import IssuedToken, JoinTokenView, Role, TokenView
 lazy from raftchaos.common.identity.certificates import create_csr, key_to_pem, new_key
@@ -137,7 +138,7 @@ def _create_certificate(name: str, role: Role, lifetime: float | None, file: Pat
 @command.command("list")
 @client_options
 def list_tokens(peers: str, output: str) -> None:
-    """Show all tokens, without their secrets.
+    """Show all tokens, without their secrets, and the suites, schedules and objectives that each owns.
 
     \b
     Example:
@@ -157,21 +158,40 @@ def list_tokens(peers: str, output: str) -> None:
             escape(join_token.created_by),
             escape(join_token.used_by),
         )
-    show(output, response, rows)
+    owners = [_describe_ownership(token) for token in response.tokens if token.owns]
+    show(output, response, rows, *owners)
 
 
 @command.command("revoke")
 @click.argument("token", metavar="NAME|ID|TOKEN", shell_complete=complete_token)
 @client_options
 def revoke(token: str, peers: str, output: str) -> None:
-    """Revoke a token at once, on every peer.
+    """Revoke a token at once, on every peer. That cancels its tasks, and suspends what it owns.
 
     \b
     Example:
       raftchaos token revoke ci
     """
-    revoked = call_peer(peers, lambda client: client.revoke_token(token))
-    show(output, {"revoked": revoked}, f"revoked {escape(revoked)}")
+
+    async def request(client: Client) -> tuple[str, list[TokenView]]:
+        listed = (await client.tokens()).tokens
+        revoked_id = await client.revoke_token(token)
+        return revoked_id, [view for view in listed if view.owns and (view.id == revoked_id or view.name == token)]
+
+    revoked, owners = call_peer(peers, request)
+    notes = [f"Suspended: {_list_work(owner)}. `raftchaos status` says how to resume." for owner in owners]
+    show(output, {"revoked": revoked}, f"revoked {escape(revoked)}", *notes)
+
+
+def _describe_ownership(token: TokenView) -> str:
+    subject = f"{escape(token.name)} ({token.id})"
+    if token.expired:
+        return f"{subject} has expired and opens nothing. Until it is revoked, it still owns {_list_work(token)}."
+    return f"{subject} owns {_list_work(token)}."
+
+
+def _list_work(token: TokenView) -> str:
+    return escape(join_names([f"the {work.kind} {work.name}" for work in token.owns]))
 
 
 def _format_expiry(token: TokenView | JoinTokenView) -> str:

@@ -59,7 +59,7 @@ def forward_to_analyzing_node(handler: RouteHandler) -> RouteHandler:
         stored = services.state.objectives.get(base_name(request.match_info["metric"]))
         if stored is None:
             return await handle_recorded_metric(context, request)
-        if stored.node is None or stored.is_suspended(services.state.access, context.now_ms()):
+        if stored.node is None or stored.is_suspended(services.state.access):
             raise Refused(f"no node analyzes the objective {stored.name}", hint="`raftchaos objective list` says why")
         if stored.node == services.name or _FORWARDED_PARAMETER in request.query:
             return await handler(context, request)

@@ -70,7 +70,7 @@ async def find_moved_metrics(
         task: The task from its record, or None if no node has one.
     """
     services = context.services
-    sources = list(_known_sources(task, services.state, context.now_ms()))
+    sources = list(_known_sources(task, services.state))
     if not sources:
         return None
     try:
@@ -104,19 +104,19 @@ async def find_moved_metrics(
     return with_wording(replace(result, omitted_servers=tuple(omitted_servers)), view.id)
 
 
-def _known_sources(task: Task | None, state: ClusterState, now_ms: int) -> Iterator[_Source]:
+def _known_sources(task: Task | None, state: ClusterState) -> Iterator[_Source]:
     """Yield the sources, with the task's own queries first."""
     if task is not None:
         yield from _probe_sources(task, SampleKind.METRIC, state)
-    yield from _objective_sources("" if task is None else task.orchestration.environment, state, now_ms)
+    yield from _objective_sources("" if task is None else task.orchestration.environment, state)
     if task is not None:
         yield from _probe_sources(task, SampleKind.ALERT, state)
 
 
-def _objective_sources(environment: str, state: ClusterState, now_ms: int) -> Iterator[_Source]:
+def _objective_sources(environment: str, state: ClusterState) -> Iterator[_Source]:
     """Yield the servers of the objectives. As with probes, the nodes of other environments take no part."""
     for _, stored in sorted(state.objectives.items()):
-        if stored.node is None or stored.is_suspended(state.access, now_ms):
+        if stored.node is None or stored.is_suspended(state.access):
             continue
         # Without a candidate, the objective's node can at least say why the server is out of reach.
         candidates = stored.live_candidates(state.nodes) or [stored.node]

@@ -45,6 +45,7 @@ from raftchaos.client.messages import suites as suite_types
 from raftchaos.client.messages.audit import AuditTrail
 from raftchaos.client.messages.autopilot import AutopilotBody, AutopilotView, RejoinBody, RejoinResponse
 from raftchaos.client.messages.matrix import Matrix
+from raftchaos.client.messages.problems import RepairBody, RepairResponse
 from raftchaos.client.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
 from raftchaos.client.messages.suite_proposal import SuiteProposal, SuiteProposalBody
 from raftchaos.client.messages.temporary_proxies import OwnedProxies, TemporaryProxyBody, UpstreamBody
@@ -278,6 +279,7 @@ ROUTES: Final[tuple[Route, ...]] = (
     _api("GET", "/audit", Role.ADMIN, queries.audit, AuditTrail, query=_AUDIT_QUERY),
     _api("POST", "/halt", Role.OPERATOR, mutations.halt, cluster.HaltResponse, body=cluster.HaltBody),
     _api("POST", "/reverts/dismiss", Role.OPERATOR, mutations.dismiss, DismissalResponse, body=DismissalBody),
+    _api("POST", "/repairs", Role.OPERATOR, mutations.declare_repaired, RepairResponse, body=RepairBody),
     _api("GET", "/reverts", Role.VIEWER, queries.reverts, RevertConfirmation, query=_REVERTS_QUERY),
     _api("POST", "/resume", Role.ADMIN, mutations.resume, cluster.ResumeResponse, body=cluster.ResumeBody),
     _api("POST", "/reload", Role.ADMIN, mutations.reload, cluster.ReloadResponse),

@@ -21,9 +21,12 @@ from raftchaos.client.messages.cluster import (
     NotificationCounts,
 )
 from raftchaos.client.messages.faults import FaultTypeView, ProxyView
+from raftchaos.client.messages.problems import ProblemView, UnfinishedSuiteRun
 from raftchaos.client.next_limits import next_limits_note
 from raftchaos.cluster.state.access import Access
 from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.ownership import all_schedules
+from raftchaos.cluster.state.problems import WorkKind
 from raftchaos.cluster.state.registry import Node, NodeStatus
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault, UnconfirmedStatus, left_behind, node_names
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
@@ -31,10 +34,12 @@ from raftchaos.common.identity.certificates import load_certificates, remaining_
 from raftchaos.common.schema.json_schema import schema_of
 from raftchaos.common.text import format_names
 from raftchaos.faults.spec.registry import FAULTS
+from raftchaos.monitoring.problem_text import describe_problem, describe_remedy
 from raftchaos.node.health.survey import Survey
 from raftchaos.node.proxies.proxy_config import ProxyRecord
 from raftchaos.raft.no_quorum import no_quorum_hint, no_quorum_message
 from raftchaos.raft.replicated_log import ReplicaStatus
+from raftchaos.suites.problems import find_problems
 
 
 def staleness_reason(status: ReplicaStatus) -> str | None:
@@ -60,7 +65,7 @@ def envelope(index: int, stale_reason: str | None) -> EnvelopeFields:
     return {"index": index, "stale": stale_reason is not None, "stale_reason": stale_reason or ""}
 
 
-def status_view(services: PeerServices, survey: Survey, envelope_fields: EnvelopeFields) -> ClusterStatus:
+def status_view(services: PeerServices, survey: Survey, envelope_fields: EnvelopeFields, now_ms: int) -> ClusterStatus:
     """Return the status of this peer and its cluster, with the warnings and health scores of the survey."""
     replica = services.status()
     state = services.state
@@ -111,6 +116,14 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
         state_hash=services.state_hash(),
         state_difference=services.state_difference,
         exposed_ca_key=exposed_ca_key(state.access),
+        problems=tuple(
+            ProblemView(problem, describe_problem(problem), describe_remedy(problem))
+            for problem in find_problems(state, now_ms)
+        ),
+        suite_runs=tuple(UnfinishedSuiteRun(run.id, run.name, run.status) for run in state.suite_runs.values()),
+        suspended_suites=tuple(
+            schedule.name for kind, schedule in all_schedules(state) if kind is WorkKind.SUITE and schedule.suspended
+        ),
         warnings=survey.warnings,
         objectives=survey.objectives(state.objectives.values()),
         unchecked_nodes=survey.unchecked_nodes,

@@ -42,6 +42,7 @@ from raftchaos.client.messages.cluster import (
     ResumeResponse,
 )
 from raftchaos.client.messages.faults import FaultTypes, FaultTypeView, ObservedFaults, Proxies, ProxyBody, ProxyView
+from raftchaos.client.messages.problems import RepairBody, RepairResponse
 from raftchaos.client.messages.reverts import DismissalBody, DismissalResponse, RevertConfirmation
 from raftchaos.client.objectives import ObjectiveCalls
 from raftchaos.client.schedules import ScheduleCalls
@@ -287,6 +288,10 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, SuiteCalls, 
             NotFound: There is no such run, it has not ended, or its revert is confirmed.
         """
         await self._post("/reverts/dismiss", DismissalResponse, DismissalBody(run, reason))
+
+    async def declare_repaired(self, service: str) -> None:
+        """Declare that a service which a task has left broken works again. Raises `NotFound` if none has."""
+        await self._post("/repairs", RepairResponse, RepairBody(service))
 
     async def faults(self) -> tuple[FaultTypeView, ...]:
         """Return the fault types that the peer knows, with their parameters."""

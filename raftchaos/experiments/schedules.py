@@ -4,7 +4,8 @@ Each execution of a schedule is a task.
 """
 
 import hashlib
-from typing import Annotated, Self
+from collections.abc import Iterable
+from typing import Annotated, Final, Self
 
 from msgspec import Meta
 from msgspec.structs import replace
@@ -13,6 +14,8 @@ from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Finite, Record, pack
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import ConcurrencyPolicy
+
+MAX_SCHEDULES: Final = 100
 
 EpochMs = Annotated[int, Meta(ge=0, le=253_402_300_799_000)]
 """Milliseconds since 1970-01-01 UTC, up to the year 9999."""
@@ -37,6 +40,8 @@ class Firing(Record, frozen=True, omit_defaults=True):
     """The ID of the task that was started, or "" if none was."""
     reason: str = ""
     """The reason why no task was started."""
+    was_frozen: bool = False
+    """Whether it was skipped during a freeze, which may have been removed since. Releases before 0.6.0 left it out."""
 
 
 class _ScheduleBase(Record, frozen=True, kw_only=True):
@@ -56,7 +61,7 @@ class _ScheduleBase(Record, frozen=True, kw_only=True):
     saved_by: str = ""
     """The name of the caller who last saved or resumed the schedule, and who counts as the submitter of its tasks."""
     saved_with_token: bool = False
-    """Whether `saved_by` used an API token. If so, the schedule starts tasks only while that token is valid."""
+    """Whether `saved_by` used an API token. If so, the schedule starts tasks until that token is revoked."""
     token_id: str = ""
     """The ID of the API token that `saved_by` used."""
     run_despite_warnings: bool = False
@@ -115,3 +120,13 @@ class Freeze(Record, frozen=True):
     from_ms: Count
     to_ms: Count
     reason: str
+
+
+def is_frozen_at(freezes: Iterable[Freeze], at_ms: int) -> bool:
+    """Return whether one of these freezes covers a time."""
+    return any(freeze.from_ms <= at_ms < freeze.to_ms for freeze in freezes)
+
+
+def was_skipped_by_freeze(firing: Firing, freezes: Iterable[Freeze]) -> bool:
+    """Return whether a firing has started nothing because a user had asked for that."""
+    return not firing.task and (firing.was_frozen or is_frozen_at(freezes, firing.at_ms))

@@ -10,5 +10,6 @@ Every peer runs these components, and they act while it leads. The election itse
 - `target_lookup` completes an experiment of a schedule or a suite just before it starts.
 - `pod_replacements` finds new Kubernetes pods for tasks that are in progress.
 - `cell_recorder` stores the cell of each finished task, as `raftchaos.suites.judging` judges it.
+- `problem_announcer` proposes a notice for each overdue suite, broken service or other problem.
 - `reporting` delivers the notifications, and writes each peer's audit trail.
 """

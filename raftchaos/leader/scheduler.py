@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from typing import Final
 
 from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.ownership import all_schedules
 from raftchaos.cluster.state_machine.commands import FireSchedule, FireSuite
 from raftchaos.common.errors import ApiServerFailed, RaftchaosError
 from raftchaos.experiments.schedules import AnySchedule, Schedule, ScheduleTiming
@@ -113,8 +114,7 @@ class Scheduler:
         orchestration = None
         try:
             if not skip_reason:
-                state = self._peer.state
-                orchestration = await look_up_targets(schedule.orchestration, state, self._now_ms(), self._resolve_pods)
+                orchestration = await look_up_targets(schedule.orchestration, self._peer.state, self._resolve_pods)
         # The Kubernetes API server may be restarting, so retry until the deadline.
         except ApiServerFailed as error:
             if self._logged_pod_failures.get(name) != schedule.next_due_ms:
@@ -153,9 +153,7 @@ class Scheduler:
 
 
 def _active_schedules(state: ClusterState) -> list[AnySchedule]:
-    schedules: list[AnySchedule] = [schedule for _, schedule in sorted(state.schedules.items())]
-    schedules += [saved.schedule for _, saved in sorted(state.suites.items()) if saved.schedule is not None]
-    return [schedule for schedule in schedules if not schedule.suspended]
+    return [schedule for _, schedule in all_schedules(state) if not schedule.suspended]
 
 
 def _clock_was_set_back(schedule: AnySchedule, now_ms: int) -> bool:

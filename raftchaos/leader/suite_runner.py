@@ -160,7 +160,7 @@ class SuiteRunner:
             experiment = (
                 self._support.restart_experiment(state, run, entry) if attempt.is_restart else _in_run(stored, run)
             )
-            experiment = await look_up_targets(experiment, state, self._now_ms(), self._support.resolve_pods)
+            experiment = await look_up_targets(experiment, state, self._support.resolve_pods)
             await self._support.check_targets(task_id, experiment)
             # A restart is the cure for what may have caused a warning.
             if run.heeds_warnings and not attempt.is_restart and await self._waits_for_warning(run, experiment):

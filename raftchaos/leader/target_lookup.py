@@ -12,8 +12,8 @@ TargetResolver = Callable[[ResolvedOrchestration], Awaitable[ResolvedOrchestrati
 
 
 async def look_up_targets(
-    experiment: ResolvedOrchestration, state: ClusterState, now_ms: int, resolve_pods: TargetResolver
+    experiment: ResolvedOrchestration, state: ClusterState, resolve_pods: TargetResolver
 ) -> ResolvedOrchestration:
     """Return an experiment with the nodes of its probes, its objectives and its targets. Raises `RaftchaosError`."""
     placed = place_loopback_probes(experiment, state.nodes)
-    return await resolve_pods(resolve_objectives(placed, state, now_ms))
+    return await resolve_pods(resolve_objectives(placed, state))

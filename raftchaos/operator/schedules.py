@@ -97,7 +97,7 @@ class ScheduleReconciler:
         )
 
     async def _take_ownership(self, schedule: ScheduleView) -> ScheduleView:
-        """Make the operator the owner of an active schedule, which would otherwise end with its owner's token."""
+        """Make the operator the owner of an active schedule, so that revoking a token does not suspend it."""
         if schedule.suspended:
             return schedule
         if self._caller_name is None:

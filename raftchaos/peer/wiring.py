@@ -93,6 +93,7 @@ class Peer:
                 self.node.runs.lease_renewer.run(),
                 self.leader.loop.run(),
                 self.leader.scheduler.run(),
+                self.leader.problem_announcer.run(),
                 self.leader.suite_runner.run(),
                 self.leader.pod_replacements.run(),
                 self.leader.cell_recorder.run(),

@@ -169,6 +169,38 @@ groups:
         annotations:
           summary: "{{ $labels.caller }} has begun to fail the experiment {{ $labels.experiment }}."
           runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaoscellbegantofail
+      - alert: RaftchaosServiceLeftBroken
+        # This alert and the next two take the leader's word, since a voter that is cut off has an old state. Without
+        # a leader they take any voter's. `for` gives a suite the time to restart the service.
+        expr: >-
+          max by (job, broken_service, target_environment) (
+          (raftchaos_service_broken and on (job, instance) raftchaos_is_leader == 1)
+          or (raftchaos_service_broken unless on (job) raftchaos_is_leader == 1)) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "An experiment has left {{ $labels.broken_service }} broken."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaosserviceleftbroken
+      - alert: RaftchaosSuiteOverdue
+        expr: >-
+          max by (job, suite) (
+          (raftchaos_suite_overdue and on (job, instance) raftchaos_is_leader == 1)
+          or (raftchaos_suite_overdue unless on (job) raftchaos_is_leader == 1)) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The suite {{ $labels.suite }} is overdue."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaossuiteoverdue
+      - alert: RaftchaosSuiteTestedNothing
+        expr: >-
+          max by (job, suite) (
+          (raftchaos_suite_tested_nothing and on (job, instance) raftchaos_is_leader == 1)
+          or (raftchaos_suite_tested_nothing unless on (job) raftchaos_is_leader == 1)) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The latest run of the suite {{ $labels.suite }} has tested nothing."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaossuitetestednothing
       - alert: RaftchaosScheduleSkipped
         # Only the leader exports schedules, so the window bridges an election. `for` outlasts it, which ignores the
         # moment between the end of a long task and the next run.

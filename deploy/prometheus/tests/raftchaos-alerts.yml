@@ -554,6 +554,84 @@ tests:
     alert_rule_test:
       - {eval_time: 5m, alertname: RaftchaosCellBeganToFail, exp_alerts: []}
 
+  - name: a service stays broken through an election, and is then repaired
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_is_leader{job="j", instance="a"}', values: "1x5 stale"}
+      - {series: 'raftchaos_is_leader{job="j", instance="b"}', values: "0x7 1x10"}
+      - {series: 'raftchaos_service_broken{job="j", instance="a", broken_service="shop"}', values: "1x5 stale"}
+      - {series: 'raftchaos_service_broken{job="j", instance="b", broken_service="shop"}', values: "1x11 stale"}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RaftchaosServiceLeftBroken, exp_alerts: []}
+      - {eval_time: 13m, alertname: RaftchaosServiceLeftBroken, exp_alerts: []}
+      - eval_time: 7m
+        alertname: RaftchaosServiceLeftBroken
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, broken_service: shop}
+            exp_annotations:
+              summary: "An experiment has left shop broken."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaosserviceleftbroken
+      - eval_time: 9m
+        alertname: RaftchaosServiceLeftBroken
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, broken_service: shop}
+            exp_annotations:
+              summary: "An experiment has left shop broken."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaosserviceleftbroken
+  - name: a suite restarts the service that it has left broken
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_is_leader{job="j", instance="a"}', values: "1x10"}
+      - {series: 'raftchaos_service_broken{job="j", instance="a", broken_service="shop"}', values: "1 1 stale"}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: RaftchaosServiceLeftBroken, exp_alerts: []}
+      - {eval_time: 2m, alertname: RaftchaosServiceLeftBroken, exp_alerts: []}
+      - {eval_time: 3m, alertname: RaftchaosServiceLeftBroken, exp_alerts: []}
+  - name: a suite is overdue in a cluster without a leader, and is then skipped
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_is_leader{job="j", instance="a"}', values: "0x5 1x10"}
+      - {series: 'raftchaos_suite_overdue{job="j", instance="a", suite="weekly", cause="notStarted"}', values: "1x5 stale"}
+      - {series: 'raftchaos_suite_overdue{job="j", instance="a", suite="weekly", cause="skipped"}', values: "_x6 1x4 stale"}
+    alert_rule_test:
+      - {eval_time: 13m, alertname: RaftchaosSuiteOverdue, exp_alerts: []}
+      - eval_time: 4m
+        alertname: RaftchaosSuiteOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, suite: weekly}
+            exp_annotations:
+              summary: "The suite weekly is overdue."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaossuiteoverdue
+      - eval_time: 7m
+        alertname: RaftchaosSuiteOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, suite: weekly}
+            exp_annotations:
+              summary: "The suite weekly is overdue."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaossuiteoverdue
+  - name: a suite seems overdue only to a voter that is cut off
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_is_leader{job="j", instance="a"}', values: "1x10"}
+      - {series: 'raftchaos_is_leader{job="j", instance="b"}', values: "0x10"}
+      - {series: 'raftchaos_suite_overdue{job="j", instance="b", suite="weekly", cause="notStarted"}', values: "1x10"}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: RaftchaosSuiteOverdue, exp_alerts: []}
+  - name: a run tests nothing, and the next one tests something
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_is_leader{job="j", instance="a"}', values: "1x10"}
+      - {series: 'raftchaos_suite_tested_nothing{job="j", instance="a", suite="weekly"}', values: "1x5 stale"}
+    alert_rule_test:
+      - {eval_time: 8m, alertname: RaftchaosSuiteTestedNothing, exp_alerts: []}
+      - eval_time: 4m
+        alertname: RaftchaosSuiteTestedNothing
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, suite: weekly}
+            exp_annotations:
+              summary: "The latest run of the suite weekly has tested nothing."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaossuitetestednothing
+
   - name: a schedule is skipped through an election, and then runs
     interval: 1m
     input_series:

@@ -14,6 +14,7 @@ from raftchaos.client.messages.access import (
     IssuedCertificate,
     JoinTokenBody,
     JoinTokenView,
+    OwnedWorkView,
     RevokedToken,
     RotatedAuthority,
     SessionView,
@@ -21,6 +22,7 @@ from raftchaos.client.messages.access import (
     Tokens,
     TokenView,
 )
+from raftchaos.cluster.state.ownership import work_by_token
 from raftchaos.common import limits
 from raftchaos.common.errors import Unauthenticated
 from raftchaos.common.http_server.problems import problem_response
@@ -54,6 +56,7 @@ async def tokens(context: Context, request: web.Request) -> web.StreamResponse:
     read = await read_state(context, request)
     access = read.state.access
     now_ms = context.now_ms()
+    owned_work = work_by_token(read.state)
     api_tokens = [
         TokenView(
             id=token.id,
@@ -63,6 +66,7 @@ async def tokens(context: Context, request: web.Request) -> web.StreamResponse:
             expires_ms=token.expires_ms,
             expired=token.expires_ms <= now_ms,
             created_by=token.created_by,
+            owns=tuple(OwnedWorkView(work.kind, work.name) for work in owned_work.get(token.id, ())),
         )
         for _, token in sorted(access.tokens.items())
     ]

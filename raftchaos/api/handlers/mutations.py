@@ -32,6 +32,7 @@ from raftchaos.client.messages.cluster import (
     ResumeResponse,
 )
 from raftchaos.client.messages.faults import ProxyBody
+from raftchaos.client.messages.problems import RepairBody, RepairResponse
 from raftchaos.client.messages.reverts import DismissalBody, DismissalResponse
 from raftchaos.cluster.state.probe_assignment import place_loopback_probes
 from raftchaos.cluster.state.secrets import concealer_of
@@ -39,6 +40,7 @@ from raftchaos.cluster.state.task_summary import decode_summary, fingerprint
 from raftchaos.cluster.state_machine.commands import (
     ApproveTask,
     CancelTask,
+    DeclareRepaired,
     DismissFault,
     DrainNode,
     PauseTask,
@@ -134,7 +136,7 @@ async def complete_probes(context: Context, orchestration: ResolvedOrchestration
         return orchestration
     # The objective may just have been saved through another peer.
     await await_write(context, context.services.read_barrier())
-    return resolve_objectives(orchestration, context.services.state, context.now_ms())
+    return resolve_objectives(orchestration, context.services.state)
 
 
 async def preview(context: Context, request: web.Request) -> web.StreamResponse:
@@ -326,6 +328,13 @@ async def dismiss(context: Context, request: web.Request) -> web.StreamResponse:
     body = await parse_body(request, DismissalBody)
     await await_write(context, context.services.execute(DismissFault(body.run, body.reason)))
     return json_response(DismissalResponse(body.run, **context.envelope_after_write))
+
+
+async def declare_repaired(context: Context, request: web.Request) -> web.StreamResponse:
+    """Declare that a service which a task has left broken works again."""
+    body = await parse_body(request, RepairBody)
+    await await_write(context, context.services.execute(DeclareRepaired(body.service)))
+    return json_response(RepairResponse(body.service, **context.envelope_after_write))
 
 
 async def reload(context: Context, request: web.Request) -> web.StreamResponse:

@@ -42,7 +42,7 @@ async def objectives(context: Context, request: web.Request) -> web.StreamRespon
             objective=stored.objective,
             node=stored.node,
             series_count=stored.series_count,
-            suspended=stored.is_suspended(read.state.access, context.now_ms()),
+            suspended=stored.is_suspended(read.state.access),
             state=survey.collection_state(stored),
             group=stored.group,
             saved_by=stored.saved_by,

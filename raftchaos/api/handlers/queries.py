@@ -44,7 +44,7 @@ async def status(context: Context, request: web.Request) -> web.StreamResponse:
     own = context.services.own_warnings()
     survey = await survey_nodes(context.services, own, with_others=with_others)
     read = await read_state(context, request)
-    return json_response(status_view(context.services, survey, read.envelope))
+    return json_response(status_view(context.services, survey, read.envelope, context.now_ms()))
 
 
 async def nodes(context: Context, request: web.Request) -> web.StreamResponse:

@@ -7,6 +7,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
+from raftchaos.cluster.state.problems import WorkKind
 from raftchaos.common import limits
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, CertificateRequestPem, Flag, Name
 
@@ -109,6 +110,13 @@ class RevokedToken(ApiResponse, frozen=True):
     """The ID of the token."""
 
 
+class OwnedWorkView(ApiObject, frozen=True):
+    """A suite, a schedule or an objective that was last saved or resumed with a token."""
+
+    kind: WorkKind
+    name: str
+
+
 class TokenView(ApiObject, frozen=True):
     """An API token, without its secret."""
 
@@ -120,6 +128,8 @@ class TokenView(ApiObject, frozen=True):
     expired: bool
     """Whether the token has expired."""
     created_by: str
+    owns: tuple[OwnedWorkView, ...] = ()
+    """The work that continues after the token has expired, and that its revocation suspends."""
 
 
 class JoinTokenView(ApiObject, frozen=True):

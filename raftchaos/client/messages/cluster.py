@@ -9,6 +9,7 @@ from msgspec import Meta, field
 from raftchaos.analytics.results.views import InsightWarning, NextLimit, ObjectiveSummary, UncheckedCause, UncheckedNode
 from raftchaos.client.messages.autopilot import AutopilotView, DirectoryId
 from raftchaos.client.messages.faults import ActiveFault
+from raftchaos.client.messages.problems import ProblemView, UnfinishedSuiteRun
 from raftchaos.client.messages.reverts import RevertConfirmation
 from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
@@ -154,6 +155,12 @@ class ClusterStatus(ApiResponse, frozen=True):
     """The `observers` that have been declared failed. The field is omitted if there are none."""
     exposed_ca_key: ExposedCaKey | None = None
     """The field is omitted if no removed node can have the key of a trusted CA."""
+    problems: tuple[ProblemView, ...] = ()
+    """The broken services, and the work that is suspended, is overdue or has tested nothing. Omitted if empty."""
+    suite_runs: tuple[UnfinishedSuiteRun, ...] = ()
+    """The suite runs that are running or waiting, in their order. The field is omitted if there are none."""
+    suspended_suites: tuple[str, ...] = ()
+    """The suites whose schedules are suspended, for whatever reason. The field is omitted if there are none."""
 
     def with_reachability(self, nodes: Iterable[NodeView]) -> tuple[NodeView, ...]:
         """Return the nodes, with those that have no current report in this status marked as not reachable.

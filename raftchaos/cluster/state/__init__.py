@@ -15,6 +15,7 @@ point in time are milliseconds since the Unix epoch.
 - `task_summary` is what remains of a finished task, and `secrets` makes the public form of an unfinished one.
 - `cells` has the latest results of the cells of the result matrix, and `damage` what a task has left broken.
 - `access` has the tokens and CAs, `objectives` the objectives, and `notices` the undelivered notifications.
+- `ownership` derives what each token owns, and `problems` describes stopped work and broken services.
 - `open_warnings` has the warnings that have begun and have not ended.
 - `ca_rotation` derives who may have a CA's key, and for whom a rotation waits.
 - `autopilot` has the autopilot's settings, its latest changes, and the nodes that it has removed.

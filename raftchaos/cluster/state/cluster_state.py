@@ -15,6 +15,7 @@ from raftchaos.cluster.state.host_settings import HostSettings
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
 from raftchaos.cluster.state.open_warnings import OpenWarning
+from raftchaos.cluster.state.problems import BrokenService, ServiceKey, Suspension
 from raftchaos.cluster.state.suite_runs import SuiteRun
 from raftchaos.common.records.record import Count, Record
 from raftchaos.experiments.schedules import Freeze, Schedule
@@ -66,6 +67,12 @@ class ClusterState(ExecutionState, frozen=True):
     """The number of undelivered notices that were dropped because `notices` was full, or were abandoned."""
     open_warnings: dict[str, OpenWarning] = field(default_factory=dict)
     """The warnings by key. Those of hosts are recorded only if there is a receiver of notices."""
+    suspensions: dict[str, Suspension] = field(default_factory=dict)
+    """The suspensions of schedules and suites that no user has asked for, by key."""
+    broken_services: dict[ServiceKey, BrokenService] = field(default_factory=dict)
+    """The services that tasks have left broken. Their number is limited."""
+    announced_problems: dict[str, None] = field(default_factory=dict)
+    """The keys of the open problems that have had their notice, as a set."""
     autopilot: AutopilotState = field(default_factory=AutopilotState)
     cells: dict[CellKey, StoredCell] = field(default_factory=dict)
     """The cells of the result matrix, beginning with the one that ran longest ago. Their size is limited."""

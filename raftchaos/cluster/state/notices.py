@@ -6,6 +6,7 @@ from typing import Annotated
 from msgspec import Meta
 
 from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
+from raftchaos.cluster.state.problems import Announcement
 from raftchaos.common.records.record import Count, Record
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.experiments.reasons.explanation import Explanation
@@ -25,6 +26,8 @@ class NoticeKind(StrEnum):
     WARNING_URGENT = "warningUrgent"
     """A warning that began early has become urgent."""
     WARNING_ENDED = "warningEnded"
+    PROBLEM = "problem"
+    """A problem has begun, such as an overdue suite or a broken service."""
 
 
 class EndedSuiteRun(Record, frozen=True):
@@ -42,7 +45,7 @@ class Notice(Record, frozen=True):
     id: Annotated[str, Meta(pattern=r"^\d+-\d+$")]
     """The event's ID as "INDEX-NUMBER": the index of its log entry, and its number among that entry's events.
 
-    A warning has no event, so its notice takes the next free number.
+    A warning or a problem has no event, so its notice takes the next free number.
     The ID does not change when the leader does.
     """
     kind: str
@@ -72,6 +75,7 @@ class Notice(Record, frozen=True):
     warning: WordedWarning | None = None
     end_cause: EndCause | None = None
     """Why `warning` has ended, if it has."""
+    announcement: Announcement | None = None
 
     @property
     def position(self) -> tuple[int, int]:

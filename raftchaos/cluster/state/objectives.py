@@ -9,7 +9,7 @@ The division is part of the state. Computed from the nodes alone, it would move 
 a number of series changes, and each move costs a history and a fit. It is updated in the command that fails a node, so
 a takeover needs no further proposal.
 
-A suspension is derived from the owner's token, so revocation, expiry and a restored backup need no rules of their own.
+A suspension is derived from the owner's token, so a revocation and a restored backup need no rules of their own.
 """
 
 from collections.abc import Mapping, Sequence, Set
@@ -93,15 +93,9 @@ class StoredObjective(Record, frozen=True, kw_only=True):
             return replace(self, saved_by=None, token_id=None)
         return replace(self, saved_by=caller.name, token_id=caller.token or None)
 
-    def is_revoked(self, access: Access) -> bool:
-        """Return whether the owner's token no longer exists."""
+    def is_suspended(self, access: Access) -> bool:
+        """Return whether the owner's token no longer exists, so that the query must not run. Its expiry is harmless."""
         return self.token_id is not None and self.token_id not in access.tokens
-
-    def is_suspended(self, access: Access, now_ms: int) -> bool:
-        """Return whether the owner's token was revoked or has expired, so that the query must not run."""
-        if self.token_id is None:
-            return False
-        return self.is_revoked(access) or access.tokens[self.token_id].expires_ms <= now_ms
 
     def live_candidates(self, nodes: Mapping[str, Node]) -> list[str]:
         """Return the candidates that could take over now."""

@@ -29,6 +29,7 @@ from raftchaos.cluster.state.evaluation import BreachLocation, Evaluation
 from raftchaos.cluster.state.host_settings import ProxyDefinition
 from raftchaos.cluster.state.objectives import ObjectiveAccess
 from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
+from raftchaos.cluster.state.problems import Problem, ProblemKey, ServiceHealth
 from raftchaos.cluster.state.redirects import SwitchOutcome
 from raftchaos.cluster.state.runs import Survival
 from raftchaos.cluster.state.suite_runs import (
@@ -382,6 +383,7 @@ class FinishTask(LeaderCommand, frozen=True):
     """The task's final status, verdict and details. Its `ended_ms` is replaced by the time of the log entry."""
     damage: TaskDamage = ()
     """What the task has left broken."""
+    health: ServiceHealth = ServiceHealth()
 
 
 class RecordCellResult(LeaderCommand, frozen=True):
@@ -637,6 +639,19 @@ class ReportWarnings(Command, frozen=True):
     changed: list[WordedWarning]
     ended: dict[str, EndCause]
     """The cause of each end, by the key of its warning."""
+
+
+class AnnounceProblems(LeaderCommand, frozen=True):
+    """Send a notice for each problem that has not had one, and forget the problems that have ended."""
+
+    begun: list[Problem]
+    ended: list[ProblemKey]
+
+
+class DeclareRepaired(Command, frozen=True):
+    """Forget that tasks have left a service broken, in any environment."""
+
+    service: str
 
 
 class Halt(Command, frozen=True):

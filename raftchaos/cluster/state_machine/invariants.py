@@ -13,6 +13,8 @@ from raftchaos.cluster.admission.blast_radius import fault_keys, nodes_of, pods_
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.objectives import MAX_CANDIDATES, is_live
 from raftchaos.cluster.state.open_warnings import MAX_OPEN_WARNINGS
+from raftchaos.cluster.state.ownership import MAX_OWNING_TOKENS
+from raftchaos.cluster.state.problems import MAX_ANNOUNCED_PROBLEMS, MAX_BROKEN_SERVICES
 from raftchaos.cluster.state.progress import Progress, slot_of
 from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state.runs import ANY_NODE, Run
@@ -212,7 +214,7 @@ def _check_objectives(state: ClusterState) -> Iterator[str]:
     for name, stored in sorted(state.objectives.items()):
         if len(stored.candidates) > MAX_CANDIDATES or not state.nodes.keys() >= set(stored.candidates):
             yield f"the objective {name} has too many or unknown candidates: {stored.candidates}"
-        if stored.is_revoked(state.access) or not live_nodes:
+        if stored.is_suspended(state.access) or not live_nodes:
             if stored.node is not None:
                 yield f"the objective {name} is on {stored.node}, although no node may query it"
         elif stored.node not in (stored.live_candidates(state.nodes) or live_nodes):
@@ -258,8 +260,11 @@ def _check_sizes(state: ClusterState) -> Iterator[str]:
         ("finished suite runs", len(state.finished_suite_runs), MAX_FINISHED_SUITE_RUNS),
         ("halts", len(state.halts), limits.MAX_ACTIVE_HALTS),
         ("lifted halts", len(state.lifted_halts), limits.MAX_LIFTED_HALTS),
-        # Expired tokens are kept too, up to the same limit as unexpired ones.
-        ("API tokens", len(state.access.tokens), 2 * limits.MAX_API_TOKENS),
+        ("broken services", len(state.broken_services), MAX_BROKEN_SERVICES),
+        ("announced problems", len(state.announced_problems), MAX_ANNOUNCED_PROBLEMS),
+        # Expired tokens are kept too, up to the same limit as unexpired ones. So is each token that owned something
+        # when the latest one was created.
+        ("API tokens", len(state.access.tokens), 2 * limits.MAX_API_TOKENS + MAX_OWNING_TOKENS),
         ("join tokens", len(state.access.join_tokens), 2 * limits.MAX_JOIN_TOKENS),
         ("trusted CAs", len(state.access.authorities), limits.MAX_TRUSTED_AUTHORITIES),
         ("revoked data directories", len(state.access.revoked_directories), limits.MAX_REVOKED_DIRECTORIES),

@@ -22,6 +22,7 @@ from raftchaos.cluster.state.host_settings import HostSettings
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
 from raftchaos.cluster.state.open_warnings import OpenWarning
+from raftchaos.cluster.state.problems import BrokenService, Suspension
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.runs import Run, UnrevertedRun
 from raftchaos.cluster.state.suite_runs import SuiteRun
@@ -130,6 +131,9 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     judged_cells: tuple[tuple[str, bytes], ...] = ()
     open_warnings: tuple[OpenWarning, ...] = ()
     host_settings: tuple[HostSettings, ...] = ()
+    suspensions: tuple[Suspension, ...] = ()
+    broken_services: tuple[BrokenService, ...] = ()
+    announced_problems: tuple[str, ...] = ()
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -167,6 +171,9 @@ def pack(snapshot: Snapshot) -> bytes:
             notices=tuple(state.notices.values()),
             notices_dropped=state.notices_dropped,
             open_warnings=_values_sorted_by_key(state.open_warnings),
+            suspensions=_values_sorted_by_key(state.suspensions),
+            broken_services=_values_sorted_by_key(state.broken_services),
+            announced_problems=tuple(sorted(state.announced_problems)),
             last_audited_index=snapshot.last_audited_index,
             wall_ms=snapshot.wall_ms,
             schedules=_values_sorted_by_key(state.schedules),
@@ -265,6 +272,9 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         notices=_index_by("id", stored.notices),
         notices_dropped=stored.notices_dropped,
         open_warnings=_index_by("key", stored.open_warnings),
+        suspensions=_index_by("key", stored.suspensions),
+        broken_services=_index_by("service_key", stored.broken_services),
+        announced_problems=dict.fromkeys(stored.announced_problems),
         schedules=_index_by("name", stored.schedules),
         freezes=_index_by("id", stored.freezes),
         objectives=_index_by("name", stored.objectives),

@@ -15,7 +15,7 @@ While a task runs:
 - `conditions` evaluates a step's `when` condition.
 - `hooks` schedules the calls to external systems at a task's start and end.
 - `redirects` begins the redirects before the baseline, and ends them after the verdict.
-- `ending` proposes a task's verdict, with the summary that holds it.
+- `ending` proposes a task's verdict, with the summary that holds it. `service_health` adds what it has left broken.
 - `after_error` ends a task whose evaluation has raised an exception.
 - `planning_round` holds the inputs of one round.
 

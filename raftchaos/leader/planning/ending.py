@@ -22,6 +22,7 @@ from raftchaos.experiments.reasons.execution import EndHookFailed
 from raftchaos.experiments.resolved import HookAt
 from raftchaos.leader.planning.hooks import plan_end_hooks
 from raftchaos.leader.planning.planning_round import PlanningRound
+from raftchaos.leader.planning.service_health import service_health
 from raftchaos.verdicts.assembly.summarizing import fit_summary, full_summary
 from raftchaos.verdicts.evaluation import verdict
 
@@ -42,7 +43,8 @@ def plan_ending(
         return hook_commands
     # The state machine sets the time of the end. The largest number leaves space for it.
     summary = summarize(progress, evaluation, MAX_INT64, conclude)
-    return [FinishTask(term, task.id, round_.state.revision_of(task.id), summary, evaluation.damage)]
+    health = service_health(progress, summary, evaluation.damage)
+    return [FinishTask(term, task.id, round_.state.revision_of(task.id), summary, evaluation.damage, health)]
 
 
 def summarize(

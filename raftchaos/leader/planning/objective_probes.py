@@ -16,16 +16,16 @@ from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.probes.spec.resolved import ResolvedProbe
 
 
-def resolve_objectives(experiment: ResolvedOrchestration, state: ClusterState, now_ms: int) -> ResolvedOrchestration:
+def resolve_objectives(experiment: ResolvedOrchestration, state: ClusterState) -> ResolvedOrchestration:
     """Return the experiment with the current query and limits of each objective that its steady state names.
 
     Raises:
         Refused: An objective does not exist, has no limit, or is suspended.
     """
-    return replace(experiment, steady_state=tuple(_resolve(probe, state, now_ms) for probe in experiment.steady_state))
+    return replace(experiment, steady_state=tuple(_resolve(probe, state) for probe in experiment.steady_state))
 
 
-def _resolve(probe: ResolvedProbe, state: ClusterState, now_ms: int) -> ResolvedProbe:
+def _resolve(probe: ResolvedProbe, state: ClusterState) -> ResolvedProbe:
     if probe.objective is None:
         return probe
     subject = f"the steady state names the objective {probe.objective}"
@@ -37,9 +37,9 @@ def _resolve(probe: ResolvedProbe, state: ClusterState, now_ms: int) -> Resolved
         )
     if not stored.objective.has_limit:
         raise Refused(f"{subject}, which has no limit", hint="give the objective a limit with `below` or `above`")
-    if stored.is_suspended(state.access, now_ms):
+    if stored.is_suspended(state.access):
         raise Refused(
-            f"{subject}, which is suspended: the token of {stored.saved_by} was revoked or has expired",
+            f"{subject}, which is suspended: the token of {stored.saved_by} was revoked",
             hint="add or apply the objective again to resume it",
         )
     return replace(

@@ -20,11 +20,11 @@ from raftchaos.monitoring.metrics.peer_series import (
     raft_families,
     reporting_families,
 )
+from raftchaos.monitoring.metrics.problem_series import problem_families
 from raftchaos.monitoring.metrics.source import MetricsSource
 from raftchaos.monitoring.metrics.task_series import (
     TaskSeries,
     failing_cells_family,
-    skipping_schedules_family,
     suite_shares_family,
     task_counter_families,
 )
@@ -65,7 +65,6 @@ class MetricsExporter:
             *raft_families(source, counts),
             *task_counter_families(counts),
             failing_cells_family(source.state, is_leader=source.status().role == "leader"),
-            skipping_schedules_family(source.state, is_leader=source.status().role == "leader"),
             suite_shares_family(source.state, is_leader=source.status().role == "leader"),
             *fault_families(source, counts),
             *traffic_families(source.traffic),
@@ -76,19 +75,25 @@ class MetricsExporter:
         ]
         now = self._clock.wall()
         insights = partial(insight_families, report, analyses, source.state, now)
+        now_ms = int(now * 1000)
+        role = source.status().role
+        problems = partial(
+            problem_families, source.state, now_ms, is_leader=role == "leader", is_voter=role != "observer"
+        )
         self._has_caught_up = self._has_caught_up or source.health().ready
         unknown_names = frozenset() if self._has_caught_up else _REPLICATED_COUNTERS
-        return partial(self._render, copied_families, insights, source.state, int(now * 1000), unknown_names)
+        return partial(self._render, copied_families, [insights, problems], source.state, now_ms, unknown_names)
 
     def _render(
         self,
         copied_families: list[Family],
-        insights: Callable[[], Iterable[Family]],
+        builders: Iterable[Callable[[], Iterable[Family]]],
         state: ClusterState,
         now_ms: int,
         unknown_names: frozenset[str],
     ) -> str:
-        all_families = [*copied_families, *insights(), *self._tasks.families(state, now_ms)]
+        built_families = [family for build in builders for family in build()]
+        all_families = [*copied_families, *built_families, *self._tasks.families(state, now_ms)]
         families = [Family(family.name) if family.name in unknown_names else family for family in all_families]
         return b"".join(map(self._text_of, families)).decode()
 

@@ -18,7 +18,6 @@ from raftchaos.cluster.state.runs import Run
 from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.common import limits
-from raftchaos.experiments.schedules import Schedule
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import counts_in_trend
 from raftchaos.monitoring.metrics.catalog.metric import OTHER
@@ -190,26 +189,3 @@ def _completed_samples(state: ClusterState) -> list[Sample]:
         labels = (result if result in RESULTS else OTHER, mode)
         counts[labels] = counts.get(labels, 0) + count
     return [((result, mode), float(count)) for (result, mode), count in counts.items()]
-
-
-_REPEATED_SKIPS = 2
-"""One skipped run can have a passing cause. Waiting for a third would hide a weekly schedule for another week."""
-
-
-def skipping_schedules_family(state: ClusterState, *, is_leader: bool) -> Family:
-    """Return a series for each schedule that keeps skipping its runs. As with cells, only the leader has any."""
-    names = sorted(name for name, schedule in state.schedules.items() if is_leader and _is_skipping(schedule, state))
-    return family("raftchaos_schedule_skipping", [((name,), 1) for name in names])
-
-
-def _is_skipping(schedule: Schedule, state: ClusterState) -> bool:
-    """Return whether the latest firings were skipped, although no user has asked for that."""
-    if schedule.suspended or any(firing.task in state.tasks for firing in schedule.firings):
-        return False
-    unfrozen_firings = [
-        firing
-        for firing in schedule.firings
-        if firing.task or not any(freeze.from_ms <= firing.at_ms < freeze.to_ms for freeze in state.freezes.values())
-    ]
-    count = min(_REPEATED_SKIPS, schedule.history_limit)
-    return len(unfrozen_firings) >= count and not any(firing.task for firing in unfrozen_firings[-count:])

@@ -13,6 +13,8 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Any, Final
 
+import msgspec
+
 from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.cluster.state.notices import Notice, NoticeKind
 from raftchaos.common.errors import RevertFailed
@@ -20,6 +22,7 @@ from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.common.schema.values import MAX_BODY_CHARS
 from raftchaos.monitoring.notifiers.suite_payloads import describe_run, run_fields, summary_lines
 from raftchaos.monitoring.notifiers.warning_payloads import describe_warning, warning_fields
+from raftchaos.monitoring.problem_text import describe_announcement
 from raftchaos.probes.catalog.http_requests import UNIQUE_NAME, UUID_NAME
 from raftchaos.verdicts.wording.sentences import describe_explanation
 
@@ -41,6 +44,8 @@ def describe_notice(notice: Notice, view: SuiteRunView | None = None) -> str:
     """Return a one-line description of a notice. `view` is that of its suite run, if that is kept."""
     if notice.warning is not None:
         return describe_warning(notice.kind, notice.warning, notice.end_cause)
+    if notice.announcement is not None:
+        return describe_announcement(notice.announcement)
     reason = notice.reason or describe_explanation(notice.explanation, plain=True)
     reason_suffix = f": {reason}" if reason else ""
     actor_suffix = f" by {notice.caller_name}" if notice.caller_name else ""
@@ -87,6 +92,8 @@ def webhook_body(cluster: str, notice: Notice, view: SuiteRunView | None = None)
     }
     if notice.warning is not None:
         payload["warning"] = warning_fields(cluster, notice.warning, notice.end_cause)
+    if notice.announcement is not None:
+        payload["problems"] = msgspec.to_builtins(notice.announcement.problems)
     run = notice.suite_run
     if run is None:
         return _encode(payload)

@@ -102,8 +102,7 @@ def active_objectives(peer: PeerContext) -> list[StoredObjective]:
     """Return the objectives whose queries may run. Until the peer has registered, its state may be long outdated."""
     if peer.node is None:
         return []
-    now_ms = int(1000 * peer.clock.wall())
-    return [stored for stored in peer.state.objectives.values() if not stored.is_suspended(peer.state.access, now_ms)]
+    return [stored for stored in peer.state.objectives.values() if not stored.is_suspended(peer.state.access)]
 
 
 def _server_key(source: PrometheusSource) -> bytes:

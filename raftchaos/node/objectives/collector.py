@@ -38,7 +38,7 @@ _MAX_HISTORY_RETRY_SECONDS: Final = 300.0
 _LOADING: Final = CollectionState(CollectionStatus.LOADING)
 _UNASSIGNED: Final = CollectionState(CollectionStatus.UNASSIGNED, "no node is available; see `raftchaos status`")
 _SUSPENDED: Final = CollectionState(
-    CollectionStatus.SUSPENDED, "the token that added it was revoked or has expired; add it again to resume it"
+    CollectionStatus.SUSPENDED, "the token that added it was revoked; add it again to resume it"
 )
 
 
@@ -81,7 +81,7 @@ class Collector:
 
     def states(self) -> dict[str, CollectionState]:
         """Return the states of this peer's objectives, and of those that no peer collects, by name."""
-        states = uncollected_states(self._peer.state, int(1000 * self._peer.clock.wall()))
+        states = uncollected_states(self._peer.state)
         for name, stored in self._peer.state.objectives.items():
             if name not in states and stored.node == self._peer.name:
                 collection = self._current_collection(stored)
@@ -167,11 +167,11 @@ class Collector:
         return limits.MAX_PEER_SERIES - sum(reader.used_capacity for reader in readers)
 
 
-def uncollected_states(state: ClusterState, now_ms: int) -> dict[str, CollectionState]:
+def uncollected_states(state: ClusterState) -> dict[str, CollectionState]:
     """Return the states of the objectives that are suspended or unassigned, by name."""
     states = {}
     for name, stored in state.objectives.items():
-        if stored.is_suspended(state.access, now_ms):
+        if stored.is_suspended(state.access):
             states[name] = _SUSPENDED
         elif stored.node is None:
             states[name] = _UNASSIGNED

@@ -10,6 +10,7 @@ from raftchaos.leader.members.autopilot import Autopilot
 from raftchaos.leader.members.member_polls import MemberPolls
 from raftchaos.leader.members.membership import MembershipManager
 from raftchaos.leader.pod_replacements import PodReplacementFinder
+from raftchaos.leader.problem_announcer import ProblemAnnouncer
 from raftchaos.leader.reporting import Reporting
 from raftchaos.leader.scheduler import Scheduler
 from raftchaos.leader.suite_runner import SuiteRunner, SuiteSupport, watch_and_compare
@@ -31,6 +32,7 @@ class LeaderComponents:
     autopilot: Autopilot
     reporting: Reporting
     scheduler: Scheduler
+    problem_announcer: ProblemAnnouncer
     cell_recorder: CellRecorder
     suite_runner: SuiteRunner
     pod_replacements: PodReplacementFinder
@@ -74,6 +76,7 @@ def build_leader(core: PeerCore, node: NodeComponents) -> LeaderComponents:
         autopilot=autopilot,
         reporting=reporting,
         scheduler=Scheduler(context, acting=acting, resolve_pods=resolve_pods, ask_for_warnings=ask_for_warnings),
+        problem_announcer=ProblemAnnouncer(context, acting=acting),
         cell_recorder=cell_recorder,
         suite_runner=SuiteRunner(context, suite_support, acting=acting),
         pod_replacements=PodReplacementFinder(context, acting=acting, resolve_pods=resolve_pods),

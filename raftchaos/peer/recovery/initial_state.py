@@ -3,19 +3,19 @@
 from dataclasses import dataclass
 from typing import Final
 
-from msgspec.structs import replace
-
 from raftchaos.cluster.state import run_reasons
 from raftchaos.cluster.state.access import Access
 from raftchaos.cluster.state.autopilot import AutopilotState
 from raftchaos.cluster.state.dedup import ResultCache
 from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.cluster.state.host_settings import HostSettings
+from raftchaos.cluster.state.ownership import all_schedules
+from raftchaos.cluster.state.problems import SuspensionCause, WorkKind
 from raftchaos.cluster.state.progress import Progress
 from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
 from raftchaos.cluster.state_machine import commands, snapshot
-from raftchaos.cluster.state_machine.apply import host_settings, objectives, outbox, reverts, suite_runs
+from raftchaos.cluster.state_machine.apply import host_settings, objectives, outbox, reverts, suite_runs, suspensions
 from raftchaos.cluster.state_machine.apply.tasks import finish, stop_redirects, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
@@ -95,10 +95,8 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
         transaction.nodes.drop(name)
         host_settings.keep_for_successor(transaction, name, drained=backup.state.nodes[name].drained)
         reverts.mark_node_removed(transaction, name)
-    schedule_names = tuple(sorted(name for name, schedule in transaction.schedules.items() if not schedule.suspended))
-    for name in schedule_names:
-        transaction.schedules.put(name, replace(transaction.schedules[name], suspended=True))
-    suite_names = _suspend_suites(transaction)
+    schedule_names = _suspend_all(transaction, WorkKind.SCHEDULE)
+    suite_names = _suspend_all(transaction, WorkKind.SUITE)
     suite_runs.stop_all(transaction, StopReason.RESTORED)
     outbox.drop_unknown_receivers(transaction)
     # The new cluster has no term and no leader yet.
@@ -135,13 +133,13 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     )
 
 
-def _suspend_suites(transaction: Transaction) -> tuple[str, ...]:
-    """Suspend the active schedules of suites, and return the names of those suites."""
+def _suspend_all(transaction: Transaction, wanted_kind: WorkKind) -> tuple[str, ...]:
+    """Suspend the active schedules of experiments, or those of suites, and return their names."""
     names = []
-    for name, saved in sorted(transaction.suites.items()):
-        if saved.schedule is not None and not saved.schedule.suspended:
-            transaction.suites.put(name, replace(saved, schedule=replace(saved.schedule, suspended=True)))
-            names.append(name)
+    for kind, schedule in all_schedules(transaction.base):
+        if kind is wanted_kind and not schedule.suspended:
+            suspensions.suspend(transaction, kind, schedule, SuspensionCause.RESTORED)
+            names.append(schedule.name)
     return tuple(names)
 
 

@@ -145,7 +145,7 @@ class FakeCollector:
         return (SeriesValue({}, 1.0),)
 
     def states(self) -> dict[str, CollectionState]:
-        return self.own_states | uncollected_states(self._machine.state, self._log.now_ms)
+        return self.own_states | uncollected_states(self._machine.state)
 
 
 class FakePeer:

@@ -21,8 +21,8 @@ def searching_nodes(environment_of_holder: str, **experiment_fields: Any) -> lis
     access = ObjectiveAccess("disks", driver.state.objectives["disks"].revision, can_query=True)
     driver.must(ReportObjectiveAccess("n3", driver.nodes["n3"].incarnation, [access]))
     experiment = orchestration(targets=TargetRule(names=("n1",)), **experiment_fields)
-    driver.accept("t", resolve_objectives(experiment, driver.state, driver.now_ms))
-    return [list(source.nodes) for source in _known_sources(driver.state.tasks["t"], driver.state, driver.now_ms)]
+    driver.accept("t", resolve_objectives(experiment, driver.state))
+    return [list(source.nodes) for source in _known_sources(driver.state.tasks["t"], driver.state)]
 
 
 def test_the_search_for_a_named_objective_runs_on_the_node_with_access() -> None:

@@ -9,6 +9,7 @@ returns a refusal instead of raising an exception.
 - `transitions` lists the allowed status changes of tasks and runs.
 - `nodes`, `autopilot`, `tasks`, `runs`, `redirects`, `schedules`, `objectives`, `cells`, `damage`, `halts`,
   `host_settings` and `access` contain the handlers.
+- `suspensions` stops the work of revoked tokens.
 - `open_warnings` records the warnings that the nodes report, and announces their changes.
 - `outbox` turns important events into notifications for external receivers, and keeps each notification until it is
   delivered.

@@ -5,6 +5,7 @@ CA. `SignWith` makes the new CA the signer once every node trusts it. `DropAutho
 has a new certificate. A rotation to a cross-signed CA does not wait for failed nodes.
 """
 
+from collections.abc import Container
 from typing import Any, Final
 
 from msgspec.structs import replace
@@ -12,6 +13,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.state import results, run_reasons
 from raftchaos.cluster.state.access import ApiToken, JoinToken, NodeIdentity, TrustedAuthority
 from raftchaos.cluster.state.ca_rotation import nodes_with_old_certificate, nodes_without_trust
+from raftchaos.cluster.state.ownership import work_by_token
 from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply.tasks import wind_down
@@ -54,7 +56,8 @@ def create_token(transaction: Transaction, command: commands.CreateToken) -> Com
         return results.refuse(results.NOT_FOUND, f"there is no token {results.quoted(command.replaces)} to replace")
     if len(valid_tokens) >= limits.MAX_API_TOKENS:
         return results.refuse(results.REFUSED, f"there are already {len(valid_tokens)} tokens, which is the maximum")
-    _evict_expired_tokens(tokens, limits.MAX_API_TOKENS)
+    owner_ids = {} if transaction.context.is_before_0_6 else work_by_token(transaction.base)
+    _evict_expired_tokens(tokens, limits.MAX_API_TOKENS, owner_ids)
     expires_ms = now_ms + int(command.seconds * 1000)
     tokens[command.id] = ApiToken(
         id=command.id,
@@ -103,7 +106,7 @@ def revoke_token(transaction: Transaction, command: commands.RevokeToken) -> Com
     """Revoke the token with a given ID or all API tokens with a given name, and cancel the tasks submitted with them.
 
     In contrast, tasks are not cancelled when their token expires, because a clock that is temporarily ahead can make a
-    token look expired.
+    token look expired. `suspensions` stops the rest of what a revoked token owns.
     """
     access = transaction.access
     id_or_name = command.id
@@ -324,15 +327,20 @@ def _name_taken_hint(name: str) -> str:
     return f"choose another name, or run `raftchaos token revoke {name}` first"
 
 
-def _evict_expired_tokens[Token: (ApiToken, JoinToken)](tokens: dict[str, Token], max_valid: int) -> None:
-    """Evict the tokens with the earliest expiry times, once the table holds twice `max_valid` tokens.
+def _evict_expired_tokens[Token: (ApiToken, JoinToken)](
+    tokens: dict[str, Token], max_valid: int, kept_ids: Container[str] = ()
+) -> None:
+    """Evict the tokens with the earliest expiry times, once there are twice `max_valid` apart from those to keep.
 
     At most `max_valid` tokens are valid at any time, so in a table of that size the evicted tokens have already
     expired. The function does not compare expiry times with the clock, because a clock that is temporarily ahead would
     make valid tokens look expired.
     """
-    while len(tokens) >= 2 * max_valid:
-        del tokens[min(tokens, key=lambda key: (tokens[key].expires_ms, key))]
+    evictable_ids = sorted(
+        (key for key in tokens if key not in kept_ids), key=lambda key: (tokens[key].expires_ms, key)
+    )
+    while len(evictable_ids) >= 2 * max_valid:
+        del tokens[evictable_ids.pop(0)]
 
 
 def _token_problem(token_id: str, digest: bytes, seconds: float) -> str | None:
@@ -357,6 +365,13 @@ def is_token_valid(transaction: Transaction, token_id: str) -> bool:
     """Return whether the API token with this ID exists and has not expired."""
     token = transaction.access.tokens.get(token_id)
     return token is not None and token.expires_ms > transaction.context.wall_ms
+
+
+def may_own_work(transaction: Transaction, token_id: str) -> bool:
+    """Return whether the schedules that were saved with a token may run. Only before 0.6.0 did its expiry end them."""
+    if transaction.context.is_before_0_6:
+        return is_token_valid(transaction, token_id)
+    return token_id in transaction.access.tokens
 
 
 def check_caller(transaction: Transaction) -> CommandResult | None:

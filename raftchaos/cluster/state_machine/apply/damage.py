@@ -2,10 +2,15 @@
 
 from collections.abc import Iterable
 
+from raftchaos.cluster.state import results
 from raftchaos.cluster.state.damage import MAX_DAMAGE_BYTES, Damage, StoredDamage, short_name
 from raftchaos.cluster.state.probe_assignment import assigned_nodes
+from raftchaos.cluster.state.problems import MAX_BROKEN_SERVICES, BrokenService, ServiceHealth
+from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state.tasks import Task
+from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
+from raftchaos.common.hints import InspectWith
 from raftchaos.common.records.record import pack
 from raftchaos.experiments.resolved import ResolvedOrchestration
 
@@ -15,11 +20,31 @@ def forget_repaired(transaction: Transaction, experiment: ResolvedOrchestration)
     services = set(map(short_name, experiment.repaired_services))
     if not services:
         return
+    for service in sorted(services):
+        transaction.broken_services.drop((experiment.environment, service))
     for stored in list(transaction.damage.values()):
         node = transaction.nodes.get(stored.damage.node)
         is_elsewhere = node is not None and node.environment not in ("", experiment.environment)
         if stored.damage.service in services and not is_elsewhere:
             transaction.damage.drop(stored.key)
+
+
+def declare_repaired(transaction: Transaction, command: commands.DeclareRepaired) -> CommandResult:
+    """Forget that a service is broken, and its damage."""
+    service = short_name(command.service)
+    broken_keys = [key for key, broken in transaction.broken_services.items() if broken.name == service]
+    damage_keys = [key for key, stored in transaction.damage.items() if stored.damage.service == service]
+    if not broken_keys and not damage_keys:
+        return results.refuse(
+            results.NOT_FOUND,
+            f"no service {results.quoted(command.service)} is known to be broken",
+            hint=InspectWith("raftchaos status", "the broken services"),
+        )
+    for broken_key in broken_keys:
+        transaction.broken_services.drop(broken_key)
+    for damage_key in damage_keys:
+        transaction.damage.drop(damage_key)
+    return results.ok()
 
 
 def note_damage(transaction: Transaction, task: Task, new_damage: Iterable[Damage]) -> None:
@@ -41,3 +66,32 @@ def note_damage(transaction: Transaction, task: Task, new_damage: Iterable[Damag
         oldest = min(transaction.damage.values(), key=lambda stored: (stored.since_ms, stored.key))
         transaction.damage.drop(oldest.key)
         total_bytes -= len(pack(oldest))
+
+
+def note_health(transaction: Transaction, task: Task, health: ServiceHealth) -> None:
+    """Update the broken services at the end of a task, after `note_damage`."""
+    environment = task.orchestration.environment
+    table = transaction.broken_services
+    well_services = [service for service in health.seen_well if not _is_damaged(transaction, environment, service)]
+    for service in (*well_services, *health.restarted):
+        known = table.get((environment, service))
+        if known is not None and (known.since_ms or 0) <= task.started_ms:
+            table.drop(known.service_key)
+    for service in health.broken:
+        broken = BrokenService(
+            name=service,
+            since_ms=transaction.context.wall_ms,
+            environment=environment,
+            task=task.id,
+            experiment=task.orchestration.name,
+        )
+        table.put(broken.service_key, broken)
+    while len(table) > MAX_BROKEN_SERVICES:
+        table.drop(min(table, key=lambda key: (table[key].since_ms or 0, key)))
+
+
+def _is_damaged(transaction: Transaction, environment: str, service: str) -> bool:
+    """Return whether an instance of a service on a registered node has damage that no task has seen repaired."""
+    node_names = (stored.damage.node for stored in transaction.damage.values() if stored.damage.service == service)
+    nodes = (transaction.nodes.get(name) for name in node_names)
+    return any(node is not None and node.environment in ("", environment) for node in nodes)

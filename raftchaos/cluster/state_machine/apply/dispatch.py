@@ -19,6 +19,7 @@ from raftchaos.cluster.state_machine.apply import (
     access,
     autopilot,
     cells,
+    damage,
     halts,
     host_settings,
     nodes,
@@ -31,6 +32,7 @@ from raftchaos.cluster.state_machine.apply import (
     schedules,
     suite_runs,
     suites,
+    suspensions,
     tasks,
 )
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
@@ -103,6 +105,8 @@ HANDLERS: dict[type[Command], Handler] = {
     commands.DropObjective: objectives.drop_objective,
     commands.ReportObjectiveAccess: objectives.report_objective_access,
     commands.ReportWarnings: open_warnings.report_warnings,
+    commands.AnnounceProblems: outbox.announce_problems,
+    commands.DeclareRepaired: damage.declare_repaired,
     commands.Halt: halts.halt,
     commands.Resume: halts.resume,
     commands.CreateToken: access.create_token,
@@ -144,6 +148,7 @@ def apply(state: ClusterState, command: Command, context: EntryContext) -> Apply
         return ApplyOutcome(state, refusal, ())
     result = HANDLERS[type(command)](transaction, command)
     transaction.update_task_revisions()
+    suspensions.follow_owners(transaction)
     objectives.reassign(transaction)
     outbox.enqueue_notices(transaction)
     open_warnings.end_orphaned(transaction)

@@ -139,11 +139,7 @@ def _with_report(
 
 
 def reassign(transaction: Transaction) -> None:
-    """Update the division of the objectives, if the command has changed objectives, nodes or tokens.
-
-    An objective whose token has only expired keeps its node, because a clock that is temporarily ahead can make a token
-    look expired. That node does not run the query.
-    """
+    """Update the division of the objectives, if the command has changed objectives, nodes or tokens."""
     base = transaction.base
     if not transaction.objectives or (
         transaction.objectives.to_dict() is base.objectives
@@ -153,7 +149,7 @@ def reassign(transaction: Transaction) -> None:
         return
     objectives = list(transaction.objectives.values())
     assignment = assign(
-        [stored for stored in objectives if not stored.is_revoked(transaction.access)],
+        [stored for stored in objectives if not stored.is_suspended(transaction.access)],
         {name for name, node in transaction.nodes.items() if is_live(node)},
     )
     for stored in objectives:

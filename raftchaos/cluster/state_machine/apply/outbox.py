@@ -15,11 +15,19 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.state.notices import EndedSuiteRun, Notice, NoticeKind
 from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
+from raftchaos.cluster.state.problems import (
+    MAX_ANNOUNCED_PROBLEMS,
+    MAX_PROBLEMS_OF_NOTICE,
+    Announcement,
+    BrokenService,
+    Problem,
+    Suspension,
+)
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.results import CommandResult, ok
 from raftchaos.cluster.state.unconfirmed import left_behind, node_names
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.cluster.state_machine.commands import NoticesDelivered
+from raftchaos.cluster.state_machine.commands import AnnounceProblems, NoticesDelivered
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common import limits
 from raftchaos.common.events import Event, EventType
@@ -60,24 +68,47 @@ def enqueue_warning(
     names = receiver_names(transaction.nodes.values())
     if not names:
         return False
+    notice = _notice_without_event(transaction, kind, names)
+    _enqueue(transaction, replace(notice, node=warning.report.node, warning=warning, end_cause=end_cause))
+    return True
+
+
+def announce_problems(transaction: Transaction, command: AnnounceProblems) -> CommandResult:
+    """Add a notice for each problem that has had none. The suspensions with one cause and one owner share theirs."""
+    announced = transaction.announced_problems
+    for key in command.ended:
+        announced.drop(key)
+    names = receiver_names(transaction.nodes.values())
+    groups: dict[tuple[str, ...], list[Problem]] = {}
+    for problem in command.begun:
+        if names and problem.key not in announced and len(announced) < MAX_ANNOUNCED_PROBLEMS:
+            announced.put(problem.key, None)
+            group_key = (problem.cause, problem.owner) if isinstance(problem, Suspension) else (problem.key,)
+            groups.setdefault(group_key, []).append(problem)
+    for problems in groups.values():
+        shown = tuple(problems[:MAX_PROBLEMS_OF_NOTICE])
+        task = shown[0].task if isinstance(shown[0], BrokenService) else ""
+        notice = _notice_without_event(transaction, NoticeKind.PROBLEM, names)
+        _enqueue(transaction, replace(notice, task=task, announcement=Announcement(shown, len(problems) - len(shown))))
+    return ok()
+
+
+def _notice_without_event(transaction: Transaction, kind: NoticeKind, names: tuple[str, ...]) -> Notice:
+    """Return an empty notice with the next free ID of the command."""
     notice_ids = (f"{transaction.context.index}-{number}" for number in itertools.count(len(transaction.events)))
-    notice = Notice(
+    return Notice(
         id=next(notice_id for notice_id in notice_ids if notice_id not in transaction.notices),
         kind=str(kind),
         wall_ms=transaction.context.wall_ms,
         task="",
         run="",
-        node=warning.report.node,
+        node="",
         status="",
         verdict="",
         reason="",
         caller_name="",
         pending_receivers=names,
-        warning=warning,
-        end_cause=end_cause,
     )
-    _enqueue(transaction, notice)
-    return True
 
 
 def _enqueue(transaction: Transaction, notice: Notice) -> None:

@@ -3,7 +3,7 @@
 Each firing either starts a task or records why none was started. A schedule's owner is the API caller that last saved
 or resumed it.
 
-A schedule has its owner's rights, so each firing checks that the owner's token is still valid.
+A schedule has its owner's rights, so it outlives the expiry of the owner's token, but not its revocation.
 """
 
 from collections.abc import Sequence
@@ -14,9 +14,10 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.admission import admission
 from raftchaos.cluster.state import results, run_reasons, targeting
+from raftchaos.cluster.state.problems import WorkKind, suspension_key
 from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state_machine import commands
-from raftchaos.cluster.state_machine.apply.access import is_token_valid
+from raftchaos.cluster.state_machine.apply.access import may_own_work
 from raftchaos.cluster.state_machine.apply.damage import forget_repaired
 from raftchaos.cluster.state_machine.apply.tasks import Submitter, submit_task, wind_down
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
@@ -27,10 +28,9 @@ from raftchaos.common.identity.callers import Caller
 from raftchaos.common.text import clip, join_names, shorten_message
 from raftchaos.experiments.reasons.execution import ReplacedBySchedule
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.schedules import AnySchedule, Firing, Schedule, SuiteSchedule
+from raftchaos.experiments.schedules import MAX_SCHEDULES, AnySchedule, Firing, Schedule, SuiteSchedule, is_frozen_at
 from raftchaos.experiments.statuses import ConcurrencyPolicy, TaskStatus
 
-MAX_SCHEDULES: Final = 100
 MAX_FREEZES: Final = 100
 
 
@@ -85,6 +85,7 @@ def suspend_schedule(transaction: Transaction, command: commands.SuspendSchedule
             f"the schedule {schedule.name} lacks the value of {join_names(missing)}, because backups hold no secrets",
             hint="run its file again with --replace, and with that value in the environment",
         )
+    transaction.suspensions.drop(suspension_key(WorkKind.SCHEDULE, schedule.name))
     new_owner = None if command.suspended else transaction.context.caller
     updated = replace(schedule, suspended=command.suspended)
     transaction.schedules.put(schedule.name, rescheduled(transaction, updated, command.next_ms, owner=new_owner))
@@ -167,6 +168,9 @@ def _record_firing(
 
 def with_firing[S: (Schedule, SuiteSchedule)](transaction: Transaction, schedule: S, firing: Firing, next_ms: int) -> S:
     """Return the schedule with a further firing, and with its next due time."""
+    is_frozen = is_frozen_at(transaction.freezes.values(), firing.at_ms)
+    if is_frozen and not firing.task and not transaction.context.is_before_0_6:
+        firing = replace(firing, was_frozen=True)
     firings = trim_firings(transaction, (*schedule.firings, firing), schedule.history_limit)
     return rescheduled(transaction, replace(schedule, firings=firings), next_ms)
 
@@ -182,7 +186,7 @@ def rescheduled[S: (Schedule, SuiteSchedule)](
 
 def owner_problem(transaction: Transaction, schedule: AnySchedule, resume_command: str) -> str | None:
     """Return why the owner's token no longer allows the schedule to start tasks, or None."""
-    if not schedule.saved_with_token or is_token_valid(transaction, schedule.token_id):
+    if not schedule.saved_with_token or may_own_work(transaction, schedule.token_id):
         return None
     remedy = f"an operator can resume the schedule with `{resume_command}`"
     return f"the token of {schedule.saved_by}, who saved the schedule, was revoked or has expired; {remedy}"

@@ -30,7 +30,7 @@ from raftchaos.cluster.state.suite_runs import (
 )
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply import cells
-from raftchaos.cluster.state_machine.apply.access import is_token_valid
+from raftchaos.cluster.state_machine.apply.access import is_token_valid, may_own_work
 from raftchaos.cluster.state_machine.apply.damage import forget_repaired
 from raftchaos.cluster.state_machine.apply.tasks import Submitter, cancel_task, existing_task_result, submit_task
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
@@ -258,7 +258,8 @@ def _reason_to_stop(transaction: Transaction, run: SuiteRun) -> StopReason | Non
     now_ms = transaction.context.wall_ms
     if run.is_out_of_time(now_ms):
         return StopReason.OUT_OF_TIME
-    if run.token_id and not is_token_valid(transaction, run.token_id):
+    is_token_good = may_own_work if run.is_scheduled else is_token_valid
+    if run.token_id and not is_token_good(transaction, run.token_id):
         return StopReason.TOKEN_INVALID
     if admission.check_freezes(transaction.base, now_ms):
         return StopReason.FROZEN

@@ -4,6 +4,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.admission import admission, suite_space
 from raftchaos.cluster.state import results
+from raftchaos.cluster.state.problems import WorkKind, suspension_key
 from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state.suite_runs import MAX_SUITES
 from raftchaos.cluster.state_machine import commands
@@ -50,6 +51,7 @@ def suspend_suite(transaction: Transaction, command: commands.SuspendSuite) -> C
         return results.refuse(results.REFUSED, f"the suite {saved.name} has no schedule", hint=hint)
     if not command.suspended and (refusal := suite_runs.check_secrets(saved.suite)):
         return refusal
+    transaction.suspensions.drop(suspension_key(WorkKind.SUITE, saved.name))
     new_owner = None if command.suspended else transaction.context.caller
     schedule = replace(saved.schedule, suspended=command.suspended)
     _put_schedule(transaction, saved, schedules.rescheduled(transaction, schedule, command.next_ms, new_owner))

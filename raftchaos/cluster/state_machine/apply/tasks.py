@@ -420,6 +420,7 @@ def finish_task(transaction: Transaction, command: commands.FinishTask) -> Comma
     if summary.id != task.id or is_too_large:
         return results.refuse(results.USAGE, f"the summary is too large, or is not that of the task {task.id}")
     damage.note_damage(transaction, task, command.damage)
+    damage.note_health(transaction, task, command.health)
     finish(transaction, summary)
     return results.ok(task=task.id, status=str(summary.status))
 

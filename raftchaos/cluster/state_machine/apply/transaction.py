@@ -18,6 +18,7 @@ from raftchaos.cluster.state.host_settings import HostSettings
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
 from raftchaos.cluster.state.open_warnings import OpenWarning
+from raftchaos.cluster.state.problems import BrokenService, ServiceKey, Suspension
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.runs import Run, UnrevertedRun
 from raftchaos.cluster.state.suite_runs import SuiteRun
@@ -129,6 +130,9 @@ class Transaction:
     notices = _Table[str, Notice]()
     """The notifications that have yet to be delivered."""
     open_warnings = _Table[str, OpenWarning]()
+    suspensions = _Table[str, Suspension]()
+    broken_services = _Table[ServiceKey, BrokenService]()
+    announced_problems = _Table[str, None]()
     schedules = _Table[str, Schedule]()
     freezes = _Table[str, Freeze]()
     """The periods during which no task is accepted."""

@@ -47,7 +47,9 @@ class DynamicLabel(Enum):
     CELL_FAULT = "its column in the result matrix"
     CELL_ENVIRONMENT = "its environment, if any"
     SCHEDULES = "names of the schedules that are being skipped"
-    SUITES = "names of the suites with a kept run"
+    SUITES = "names of the suites"
+    OVERDUE_CAUSE = "`skipped`, `notStarted`, `stuck`, `revoked` or `restored`"
+    BROKEN_SERVICES = "names of the services that were left broken"
     NAMESPACES = "namespaces of the experiments in Kubernetes that have not ended"
     RESOURCES = f"names of the experiments in Kubernetes that have not ended (the newest {limits.MAX_TASK_SERIES})"
     """The names of the ChaosOrchestration resources, each of which defines an experiment in Kubernetes."""
@@ -75,6 +77,7 @@ class DynamicLabel(Enum):
             DynamicLabel.CELLS: 0,
             DynamicLabel.SCHEDULES: 0,
             DynamicLabel.SUITES: 0,
+            DynamicLabel.BROKEN_SERVICES: 0,
         }.get(self, 1)
 
 

@@ -148,11 +148,33 @@ METRICS: Final = (
         labels={"suite": DynamicLabel.SUITES},
     ),
     Metric(
+        name="raftchaos_suite_overdue",
+        type="gauge",
+        unit="0 or 1",
+        description="1 for a suite whose due run has not taken place, or that the cluster has suspended; exported by "
+        "the voters",
+        labels={"suite": DynamicLabel.SUITES, "cause": DynamicLabel.OVERDUE_CAUSE},
+    ),
+    Metric(
+        name="raftchaos_suite_tested_nothing",
+        type="gauge",
+        unit="0 or 1",
+        description="1 for a suite whose latest run got no conclusive result; exported by the voters",
+        labels={"suite": DynamicLabel.SUITES},
+    ),
+    Metric(
+        name="raftchaos_service_broken",
+        type="gauge",
+        unit="0 or 1",
+        description="1 for a service that a task has left broken; exported by the voters",
+        labels={"broken_service": DynamicLabel.BROKEN_SERVICES, "target_environment": DynamicLabel.CELL_ENVIRONMENT},
+    ),
+    Metric(
         name="raftchaos_schedule_skipping",
         type="gauge",
         unit="0 or 1",
-        description="1 for a schedule that has skipped its last two runs, apart from freezes; exported only by the "
-        "leader",
+        description="1 for a schedule that has skipped its last two runs, apart from freezes, or that the cluster "
+        "has suspended; exported only by the leader",
         labels={"schedule": DynamicLabel.SCHEDULES},
     ),
     Metric(

@@ -38,9 +38,9 @@ from raftchaos.monitoring.metrics.catalog.metric import DynamicLabel
 from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.exposition import MetricsExporter
 from raftchaos.monitoring.metrics.families import Family, render
+from raftchaos.monitoring.metrics.problem_series import problem_families
 from raftchaos.monitoring.metrics.task_series import (
     failing_cells_family,
-    skipping_schedules_family,
     suite_shares_family,
 )
 from raftchaos.monitoring.peer_health import DriftReport, PeerHealth
@@ -291,9 +291,11 @@ def test_the_leader_reports_a_schedule_that_keeps_skipping_unless_a_user_has_ask
         "suspended": replace(schedule, firings=(skipped, skipped), suspended=True),
     }
     state = ClusterState(schedules=schedules, freezes={"f": Freeze("f", 5, 15, "")})
-    samples = rendered_samples(skipping_schedules_family(state, is_leader=True))
+    *_, skipping = problem_families(state, 20, is_leader=True, is_voter=True)
+    samples = rendered_samples(skipping)
     assert [sample.labels["schedule"] for sample in samples] == ["twice", "without-history"]
-    assert rendered_samples(skipping_schedules_family(state, is_leader=False)) == []
+    *_, skipping = problem_families(state, 20, is_leader=False, is_voter=True)
+    assert rendered_samples(skipping) == []
 
 
 def test_only_the_leader_reports_a_failing_cell_and_only_until_it_is_accepted() -> None:

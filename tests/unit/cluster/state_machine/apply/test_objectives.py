@@ -158,18 +158,18 @@ def test_the_reserved_space_holds_the_largest_reports(driver: StateMachineDriver
 
 
 def test_revoking_a_token_suspends_its_objectives_until_they_are_saved_again(driver: StateMachineDriver) -> None:
-    def suspended(now_ms: int) -> list[str]:
+    def suspended() -> list[str]:
         state = driver.state
-        return [name for name, stored in state.objectives.items() if stored.is_suspended(state.access, now_ms)]
+        return [name for name, stored in state.objectives.items() if stored.is_suspended(state.access)]
 
     save(driver, "of-ci", caller=CI)
     save(driver, "of-root")
-    assert suspended(driver.now_ms) == []
-    assert suspended(driver.now_ms + 1000 * TOKEN_SECONDS) == ["of-ci"]
+    driver.now_ms += 1000 * TOKEN_SECONDS
+    assert suspended() == []
     driver.must(c.RevokeToken("ci"))
-    assert (suspended(driver.now_ms), assignment(driver)["of-ci"]) == (["of-ci"], None)
+    assert (suspended(), assignment(driver)["of-ci"]) == (["of-ci"], None)
     save(driver, "of-ci")
-    assert suspended(driver.now_ms) == []
+    assert suspended() == []
 
 
 def test_a_restored_cluster_has_the_objectives_without_the_old_nodes_and_tokens(driver: StateMachineDriver) -> None:
@@ -178,7 +178,7 @@ def test_a_restored_cluster_has_the_objectives_without_the_old_nodes_and_tokens(
     report(driver, "n1")
     state = snapshot.unpack(prepare_restored_state(driver.machine.snapshot(), driver.now_ms).state).state
     assert check(state) == []
-    suspensions = {name: stored.is_suspended(state.access, driver.now_ms) for name, stored in state.objectives.items()}
+    suspensions = {name: stored.is_suspended(state.access) for name, stored in state.objectives.items()}
     assert suspensions == {"of-ci": True, "of-root": False}
 
 

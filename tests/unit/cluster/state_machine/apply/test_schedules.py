@@ -69,7 +69,7 @@ def test_the_author_of_a_schedule_cannot_approve_its_tasks() -> None:
     assert driver.do(c.ApproveTask(task), by="grace")["status"] == "pending"
 
 
-def test_a_schedule_starts_nothing_once_the_token_of_its_author_is_invalid() -> None:
+def test_a_schedule_starts_nothing_once_the_token_of_its_author_is_revoked() -> None:
     driver = StateMachineDriver()
     schedule = Schedule("test", orchestration(), ScheduleTiming(cron="* * * * *"), next_due_ms=DUE)
     for number, name in enumerate(("ada", "grace")):
@@ -77,13 +77,11 @@ def test_a_schedule_starts_nothing_once_the_token_of_its_author_is_invalid() -> 
     driver.do(c.SaveSchedule(schedule), by="ada", way=f"token:{0:016x}")
     driver.must(c.RevokeToken("ada"))
     driver.must(c.CreateToken(f"{2:016x}", "ada", "operator", bytes(32), 3600))  # another ada
-    assert "the token of ada, who saved the schedule, was revoked" in _skip(driver)
+    assert driver.state.schedules["test"].suspended
+    assert not driver.do(_fire())["ok"]
     driver.do(c.SuspendSchedule("test", False, DUE), by="grace", way=f"token:{1:016x}")
+    driver.now_ms += 3_600_000  # The token of grace has expired.
     assert driver.must(_fire())["task"]
-    driver.now_ms += 3_600_000
-    assert "the token of grace" in _skip(driver, DUE + 60_000)
-    driver.do(c.SuspendSchedule("test", False, DUE), by="root")
-    assert "is unfinished" in _skip(driver)
 
 
 def test_a_replaced_task_ends_before_the_next_one_starts() -> None:

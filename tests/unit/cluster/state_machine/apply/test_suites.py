@@ -165,7 +165,8 @@ def test_a_schedule_needs_its_owners_token(cluster: SuiteCluster) -> None:
     cluster.must(c.CreateToken("0" * 16, "ci", "operator", bytes(32), 3600))
     due_ms = save(cluster, suite_of(SLOW), by="ci", way="token:" + "0" * 16)
     cluster.must(c.RevokeToken("ci"))
-    assert_refused(fire(cluster, due_ms), "refused", "raftchaos suite resume weekly")
+    assert cluster.state.suites["weekly"].schedule.suspended
+    assert_refused(fire(cluster, due_ms), "conflict")
     assert cluster.do(c.SuspendSuite("weekly", False, due_ms), by="alice")["ok"]
     assert fire(cluster, due_ms)["ok"]
 

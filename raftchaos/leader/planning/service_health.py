@@ -1,0 +1,71 @@
+"""What a finished task shows about its services: which it has left broken, and which are well."""
+
+from collections.abc import Iterable
+
+from raftchaos.cluster.state.damage import TaskDamage, short_name
+from raftchaos.cluster.state.problems import MAX_SERVICES_OF_TASK, ServiceHealth
+from raftchaos.cluster.state.progress import Progress
+from raftchaos.cluster.state.task_summary import FinishedTask
+from raftchaos.common.schema.reason import Abridged, BaseReason, code_of
+from raftchaos.common.verdict import EXIT_CODES, Verdict
+from raftchaos.experiments.reasons.execution import DependencyStayedDown
+from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect
+from raftchaos.experiments.reasons.service import ServiceResult
+from raftchaos.experiments.reasons.steady_state import NotRecovered, NotRecoveredUnderFault
+from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.statuses import exit_code
+from raftchaos.probes.spec.resolved import ProbePhase
+
+
+def service_health(progress: Progress, summary: FinishedTask, damage: TaskDamage) -> ServiceHealth:
+    """Return the health of a task's services at its end. Whether a failure is accepted makes no difference."""
+    if not summary.started_ms:
+        return ServiceHealth()
+    experiment = progress.task.orchestration
+    has_succeeded = exit_code(summary.status, summary.verdict) == EXIT_CODES[Verdict.PASSED]
+    broken = set() if has_succeeded else _broken_services(experiment, summary, damage)
+    seen_well: set[str] = set()
+    has_baseline = any(ProbePhase.BEFORE in probe.during for probe in experiment.steady_state)
+    has_injected = any(run.granted_ms for run in progress.runs)  # A redirect begins before the baseline.
+    if has_injected and (has_baseline or summary.evaluation.time_to_recovery_ms is not None):
+        seen_well |= {experiment.name, *_tested_services(experiment)}
+    restarted: set[str] = set()
+    if has_succeeded:
+        faults = (fault for step in experiment.steps for fault in step.faults)
+        restarted = {fault.restarted_name for fault in faults if fault.restarted_name}
+        if experiment.cell is not None and experiment.cell.dependency is not None:
+            seen_well.add(experiment.cell.dependency)
+    return ServiceHealth(broken=_stored(broken), seen_well=_stored(seen_well - broken), restarted=_stored(restarted))
+
+
+def _broken_services(experiment: ResolvedOrchestration, summary: FinishedTask, damage: TaskDamage) -> set[str]:
+    reasons = summary.explanation.reasons
+    broken = {instance.service for instance in damage}
+    is_healthy_again = summary.evaluation.time_to_recovery_ms is not None
+    finding = summary.evaluation.service_finding
+    if finding is not None and finding.result is ServiceResult.NOT_RECOVERED and not is_healthy_again:
+        probes = (probe for probe in experiment.steady_state if probe.name == finding.probe)
+        broken |= {probe.watched_service for probe in probes if probe.watched_service}
+    if not broken and any(_shows_lasting_failure(reason, is_healthy_again=is_healthy_again) for reason in reasons):
+        tested = _tested_services(experiment)
+        broken = tested if len(tested) == 1 else {experiment.name}
+    return broken | {reason.dependency for reason in reasons if isinstance(reason, DependencyStayedDown)}
+
+
+def _shows_lasting_failure(reason: BaseReason, *, is_healthy_again: bool) -> bool:
+    """Return whether a reason says that probes still failed at the end. A redirect ends after the recovery."""
+    if isinstance(reason, NotRecoveredFromRedirect):
+        return reason.evidence is not None
+    code = reason.original_code if isinstance(reason, Abridged) else reason.code
+    if code == code_of(NotRecoveredFromRedirect):
+        return True
+    return not is_healthy_again and code in (code_of(NotRecovered), code_of(NotRecoveredUnderFault))
+
+
+def _tested_services(experiment: ResolvedOrchestration) -> set[str]:
+    watched = {probe.watched_service for probe in experiment.steady_state if probe.watched_service}
+    return watched if experiment.cell is None else {experiment.cell.service, *watched}
+
+
+def _stored(names: Iterable[str]) -> tuple[str, ...]:
+    return tuple(sorted(set(map(short_name, names))))[:MAX_SERVICES_OF_TASK]

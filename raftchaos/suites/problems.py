@@ -1,0 +1,169 @@
+"""Finds the problems that would otherwise go unnoticed, because all that happens is nothing.
+
+`raftchaos status`, the metrics and the notices all take them from `find_problems`.
+
+What a user has asked for is no problem: a suspension by a user, and a run that a freeze has skipped or stopped. A halt
+counts, because it is meant to be short.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.problems import (
+    NothingTested,
+    OverdueCause,
+    OverdueSuite,
+    Problem,
+    Suspension,
+    SuspensionCause,
+    WorkKind,
+)
+from raftchaos.cluster.state.suite_runs import SuiteEntry, SuiteRun
+from raftchaos.cluster.state.task_summary import decode_summary
+from raftchaos.common.verdict import EXIT_CODES, Verdict
+from raftchaos.experiments.schedules import SuiteSchedule, is_frozen_at, was_skipped_by_freeze
+from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.experiments.suites import StopReason
+
+START_GRACE_MS: Final = 5 * 60_000
+"""How late a due run may be. That outlasts an election, and the restart of the only voter."""
+STUCK_AFTER_MS: Final = 3600_000
+"""How long a run may make no progress, beyond the deadline of a task that is under way."""
+UNSAVED_RUN_MS: Final = 24 * 3600_000
+"""How long the run of a suite that is not saved counts. Nothing says that such a suite will ever run again."""
+
+_ENDED_BY_STARTER: Final = (StopReason.CANCELLED, StopReason.ABANDONED)
+_WAITING_FOR_USER: Final = (TaskStatus.AWAITING_APPROVAL, TaskStatus.PAUSED)
+_CONCLUSIVE_EXIT_CODES: Final = (EXIT_CODES[Verdict.PASSED], EXIT_CODES[Verdict.FAILED])
+
+
+def find_problems(state: ClusterState, now_ms: int) -> list[Problem]:
+    """Return the open problems, beginning with the broken services. No two have the same key."""
+    return [
+        *(state.broken_services[key] for key in sorted(state.broken_services)),
+        *(state.suspensions[key] for key in sorted(state.suspensions)),
+        *_suspended_objectives(state),
+        *_overdue_suites(state, now_ms),
+        *_untested_suites(state, now_ms),
+    ]
+
+
+def has_tested_something(run: SuiteRun) -> bool:
+    """Return whether a run has itself got a conclusive result, for a cell or for another experiment."""
+    if run.entries or run.outcome is None:
+        return any(map(_has_new_conclusion, run.entries))
+    counts = run.outcome.counts  # An old run has lost its entries.
+    return counts.passed + counts.failed + counts.accepted > 0 or run.outcome.exit_code in _CONCLUSIVE_EXIT_CODES
+
+
+def _has_new_conclusion(entry: SuiteEntry) -> bool:
+    if entry.result is None or not entry.attempts:  # A resumed run keeps results without an attempt.
+        return False
+    return entry.result.is_conclusive or (entry.cell is None and entry.result.exit_code in _CONCLUSIVE_EXIT_CODES)
+
+
+def _suspended_objectives(state: ClusterState) -> Iterator[Suspension]:
+    for name, stored in sorted(state.objectives.items()):
+        if stored.is_suspended(state.access):
+            owner = stored.saved_by or ""
+            yield Suspension(
+                name=name, since_ms=None, work=WorkKind.OBJECTIVE, cause=SuspensionCause.REVOKED, owner=owner
+            )
+
+
+def _overdue_suites(state: ClusterState, now_ms: int) -> list[OverdueSuite]:
+    overdue = {problem.name: problem for problem in _stuck_suites(state, now_ms)}
+    for name, saved in state.suites.items():
+        schedule = saved.schedule
+        if name in overdue or schedule is None or schedule.suspended:
+            continue
+        if problem := _skipped_run(state, schedule) or _unstarted_run(state, schedule, now_ms):
+            overdue[name] = problem
+    return [overdue[name] for name in sorted(overdue)]
+
+
+def _stuck_suites(state: ClusterState, now_ms: int) -> list[OverdueSuite]:
+    """Return the suites of all unfinished runs if the first is stuck, since the others wait for that one."""
+    run = next(iter(state.suite_runs.values()), None)
+    if run is None:
+        return []
+    previous_run = next(reversed(state.finished_suite_runs.values()), None)
+    turn_ms = 0 if previous_run is None else previous_run.ended_ms or 0
+    expected_ms = run.idle_since_ms or max(run.submitted_ms, turn_ms)
+    task = None if run.current_task is None else state.tasks.get(run.current_task)
+    if task is not None and task.status not in _WAITING_FOR_USER:
+        expected_ms = max(task.submitted_ms, task.started_ms) + int(1000 * task.orchestration.deadline_seconds)
+    elif task is None and run.current_task is not None:
+        expected_ms = max(expected_ms, _end_of_task_ms(state, run.current_task))
+    if now_ms < expected_ms + STUCK_AFTER_MS:
+        return []
+    return [
+        OverdueSuite(name=waiting.name, since_ms=expected_ms, cause=OverdueCause.STUCK, stuck_run=run.id)
+        for waiting in state.suite_runs.values()
+    ]
+
+
+def _end_of_task_ms(state: ClusterState, task: str) -> int:
+    summary = state.finished_tasks.get(task)
+    return 0 if summary is None else decode_summary(summary).ended_ms
+
+
+def _skipped_run(state: ClusterState, schedule: SuiteSchedule) -> OverdueSuite | None:
+    """Return the problem of a suite whose latest runs were skipped, and for which no other run has made up."""
+    covered_until_ms = _covered_until_ms(state, schedule.name)
+    skipped = []
+    for firing in reversed(schedule.firings):
+        if firing.task or firing.at_ms <= covered_until_ms:
+            break
+        if not was_skipped_by_freeze(firing, state.freezes.values()):
+            skipped.append(firing)
+    if not skipped:
+        return None
+    return OverdueSuite(
+        name=schedule.name, since_ms=skipped[-1].at_ms, cause=OverdueCause.SKIPPED, skip_reason=skipped[0].reason
+    )
+
+
+def _covered_until_ms(state: ClusterState, suite: str) -> int:
+    """Return the latest due time for which a run makes up: one that has tested something since, or is trying to."""
+    submissions_ms = [run.submitted_ms for run in state.suite_runs.values() if run.name == suite]
+    return max([last_tested_ms(state, suite) or 0, *submissions_ms])
+
+
+def last_tested_ms(state: ClusterState, suite: str) -> int | None:
+    """Return the end of a suite's latest run that has tested something, or None if no such run is kept."""
+    runs = (run for run in reversed(state.finished_suite_runs.values()) if run.name == suite)
+    return next((run.ended_ms for run in runs if has_tested_something(run)), None)
+
+
+def _unstarted_run(state: ClusterState, schedule: SuiteSchedule, now_ms: int) -> OverdueSuite | None:
+    due_ms = schedule.next_due_ms
+    if not due_ms or now_ms < due_ms + START_GRACE_MS or is_frozen_at(state.freezes.values(), due_ms):
+        return None
+    return OverdueSuite(name=schedule.name, since_ms=due_ms, cause=OverdueCause.NOT_STARTED)
+
+
+def _untested_suites(state: ClusterState, now_ms: int) -> Iterator[NothingTested]:
+    runs_by_suite: dict[str, list[SuiteRun]] = {}
+    for run in (*state.finished_suite_runs.values(), *state.suite_runs.values()):
+        runs_by_suite.setdefault(run.name, []).append(run)
+    for name, runs in sorted(runs_by_suite.items()):
+        empty_run = _latest_empty_run(runs)
+        if empty_run is None or empty_run.ended_ms is None:
+            continue
+        if name in state.suites or (not empty_run.is_scheduled and now_ms < empty_run.ended_ms + UNSAVED_RUN_MS):
+            yield NothingTested(
+                name=name, since_ms=empty_run.ended_ms, run=empty_run.id, stop_reason=empty_run.stop_reason
+            )
+
+
+def _latest_empty_run(runs: Sequence[SuiteRun]) -> SuiteRun | None:
+    """Return the latest run that has ended without testing anything, unless a later one has tested something."""
+    for run in reversed(runs):
+        if has_tested_something(run):
+            return None
+        was_ended_by_starter = not run.is_scheduled and run.stop_reason in _ENDED_BY_STARTER
+        if run.outcome is not None and run.stop_reason is not StopReason.FROZEN and not was_ended_by_starter:
+            return run
+    return None
