@@ -25,7 +25,6 @@ from raftchaos.common.text import format_names
 lazy from raftchaos.client.api_client import Client
 lazy from raftchaos.client.messages.cluster import ClusterStatus, NodeView
 lazy from raftchaos.client.state_difference import describe_difference, difference_remedy
-lazy from raftchaos.experiments.suites import SuiteRunStatus
 lazy from raftchaos.raft.no_quorum import full_disk_remedy
 lazy from raftchaos.raft.quorum import Quorum
 
@@ -146,7 +145,7 @@ def _suite_rows(status: ClusterStatus) -> list[tuple[str, str]]:
     """Return the label and the text of a row for each unfinished suite run, and of one for the suspended suites."""
     rows = []
     for position, run in enumerate(status.suite_runs):
-        activity = "waiting" if run.status is SuiteRunStatus.PENDING else run.status
+        activity = "waiting" if run.waiting else "running"
         rows.append(("" if position else "suite runs", f"{escape(run.id)} of {escape(run.suite)}: {activity}"))
     if status.suspended_suites:
         rows.append(("suspended suites", f"[yellow]{escape(format_names(status.suspended_suites))}[/]"))

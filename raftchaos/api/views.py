@@ -120,7 +120,9 @@ def status_view(services: PeerServices, survey: Survey, envelope_fields: Envelop
             ProblemView(problem, describe_problem(problem), describe_remedy(problem))
             for problem in find_problems(state, now_ms)
         ),
-        suite_runs=tuple(UnfinishedSuiteRun(run.id, run.name, run.status) for run in state.suite_runs.values()),
+        suite_runs=tuple(
+            UnfinishedSuiteRun(run.id, run.name, waiting=run.began_ms is None) for run in state.suite_runs.values()
+        ),
         suspended_suites=tuple(
             schedule.name for kind, schedule in all_schedules(state) if kind is WorkKind.SUITE and schedule.suspended
         ),

@@ -153,9 +153,7 @@ def _untested_suites(state: ClusterState, now_ms: int) -> Iterator[NothingTested
         if empty_run is None or empty_run.ended_ms is None:
             continue
         if name in state.suites or (not empty_run.is_scheduled and now_ms < empty_run.ended_ms + UNSAVED_RUN_MS):
-            yield NothingTested(
-                name=name, since_ms=empty_run.ended_ms, run=empty_run.id, stop_reason=empty_run.stop_reason
-            )
+            yield NothingTested(name=name, since_ms=empty_run.ended_ms, run=empty_run.id)
 
 
 def _latest_empty_run(runs: Sequence[SuiteRun]) -> SuiteRun | None:

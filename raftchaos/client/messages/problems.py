@@ -7,7 +7,6 @@ from msgspec import Meta
 from raftchaos.cluster.state.problems import Problem
 from raftchaos.common import limits
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse
-from raftchaos.experiments.suites import SuiteRunStatus
 
 
 class ProblemView(ApiObject, frozen=True):
@@ -24,7 +23,8 @@ class UnfinishedSuiteRun(ApiObject, frozen=True):
 
     id: str
     suite: str
-    status: SuiteRunStatus
+    waiting: bool
+    """Whether the run has yet to begin."""
 
 
 class RepairBody(ApiRequestBody, frozen=True):

@@ -10,7 +10,6 @@ from msgspec import Meta
 
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Record
-from raftchaos.experiments.suites import StopReason
 
 MAX_BROKEN_SERVICES: Final = 200
 MAX_SERVICES_OF_TASK: Final = 32
@@ -77,7 +76,6 @@ class NothingTested(_Problem, frozen=True, kw_only=True, tag="nothingTested"):
     """A suite whose latest run has ended without a conclusive result."""
 
     run: _Text
-    stop_reason: StopReason | None = None
 
     @property
     def key(self) -> str:

@@ -19,6 +19,7 @@ from raftchaos.common.records.record import to_plain
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.results.observed_faults import TOXIPROXY_RUN_PREFIX, ObservedFault
 from tests.support.analytics.objectives import history, line
+from tests.support.fakes.broken_services import leave_broken
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_peer import ServedPeers, TaskDriver
 from tests.support.sample_objectives import objective
@@ -103,6 +104,7 @@ def example_requests(document: dict[str, Any]) -> dict[tuple[str, str], tuple[st
         ("POST", "/tasks/{id}/cancel"): ("new", {"reason": "enough"}),
         ("GET", "/reverts"): ("", None),
         ("POST", "/reverts/dismiss"): ("", {"run": "stuck/1/0/node-2/1", "reason": "rebuilt"}),
+        ("POST", "/repairs"): ("", {"service": "shop"}),
         ("POST", "/halt"): ("", {"reason": "customers complain"}),
         ("POST", "/resume"): ("", {}),
         ("POST", "/reload"): ("", None),
@@ -189,6 +191,7 @@ async def _populate_cluster(served: ServedPeers, document: dict[str, object]) ->
         if task == "ended":
             driver.end("node-1")
             driver.finish()
+    await leave_broken(served, document, "shop")
     await served.client.submit(document, task_id="stuck")
     driver = TaskDriver(served.log, "stuck")
     driver.plan("node-2")

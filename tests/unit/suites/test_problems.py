@@ -127,7 +127,7 @@ def test_a_scheduled_run_that_tests_nothing_is_a_problem_until_one_tests_somethi
     view = cluster.wait(run_id)
     cluster.script.clear()
     cluster.lookup_errors.clear()
-    expected = NothingTested(name="weekly", since_ms=view.ended_ms, run=run_id, stop_reason=view.stop_reason)
+    expected = NothingTested(name="weekly", since_ms=view.ended_ms, run=run_id)
     assert problems(cluster) == [expected]
     assert series(cluster) == [("raftchaos_suite_tested_nothing", "weekly")]
     assert last_tested_ms(cluster.state, "weekly") == tested_ms
