@@ -7,7 +7,7 @@ import math
 import os
 import socket
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final, NamedTuple
@@ -156,16 +156,6 @@ class Prober:
         """Return whether any test connection to a destination has ended. Until then, it may only be slow."""
         probe = self._probes.get(destination)
         return probe is not None and (probe.task.done() or not probe.is_first)
-
-    def if_accepted_late(self, destination: str, callback: Callable[[], None]) -> None:
-        """Call a function if the test connection for which `check` could not wait succeeds after all."""
-
-        def on_done(task: asyncio.Task[Reachability]) -> None:
-            if not task.cancelled() and task.result() is Reachability.ACCEPTS:
-                callback()
-
-        if (probe := self._probes.get(destination)) is not None:
-            probe.task.add_done_callback(on_done)
 
     async def close(self) -> None:
         """End all test connections."""

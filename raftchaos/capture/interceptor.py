@@ -193,6 +193,8 @@ class Interceptor:
         """Respond to a call according to its route."""
         if route.is_refused:
             self.notifications.finish(attempt.call, errno.ECONNREFUSED)
+            if route.reason is not None:
+                self._send(PassedUntouched(attempt.destination, route.reason))
             return
         reason = route.reason
         if route.proxy:

@@ -177,7 +177,10 @@ class Router:
         route = await self._choose_route(address)
         if self._traffic is None:
             return route
-        # A host that has not answered yet may still accept, and then get any data.
+        # A host that has refused the test connection, or has not answered yet, may still accept, and then get any data.
+        is_closed_elsewhere = route.is_for_closed_port and not route.is_reusable
+        if is_closed_elsewhere and await self._traffic.is_elsewhere(address):
+            return Route(is_refused=True)
         is_slow = route.reason is UntouchedReason.NO_ANSWER and unix_socket_name(address) is None
         if route.reason not in OVERRIDABLE_REASONS and not (is_slow and await self._traffic.is_elsewhere(address)):
             return route

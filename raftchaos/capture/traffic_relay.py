@@ -101,12 +101,11 @@ class TrafficRelay:
         if unix_socket_name(address) is not None:
             return Route(reason=reason, is_refused=not await self._admit_unread(address))
         if address not in self._accepting:
-            # The relay accepts in any case, so only the kernel can give the caller a refusal or a timeout.
             if await self._prober.check(address) is not Reachability.ACCEPTS:
                 if not self._prober.has_result(address):
                     return Route(*self.listen_for(address), reason=reason)
-                self._prober.if_accepted_late(address, partial(self._note_unread, address))
-                return Route(reason=reason)
+                # The relay would accept in any case. Left to the kernel, the call could meet a host that accepts now.
+                return Route(reason=reason, is_refused=True)
             if len(self._accepting) >= _MAX_CACHED_DESTINATIONS:
                 self._accepting.clear()
             self._accepting.add(address)

@@ -69,6 +69,12 @@ class Project(UserTerminal):
         wait_until(socket.exists, 30, "the tunnel listens")
         return socket
 
+    def refuse_first_connection(self, port: int) -> None:
+        """Let a port of the other machine refuse one connection, as that of a server which is just starting."""
+        rule = f"ip daddr {TwoHosts.THERE[0]} tcp dport {port} limit rate 1/day burst 1 packets reject with tcp reset"
+        ruleset = f"table inet starting {{ chain out {{ type filter hook output priority 0; {rule}; }}; }}"
+        self._hosts.run("nft", "-f", "-", text=ruleset)
+
     def received(self) -> Counter[str]:
         """Count the requests and mails that the other machine has got."""
         file = self.folder / "received"
@@ -107,6 +113,14 @@ def test_a_batch_job_only_reads_even_if_it_uses_a_forward_proxy(project: Project
         f"the batch job sends data that the scan cannot read to {WEB}",
     ]
     assert project.received() == {"GET": 1}
+
+
+@pytest.mark.parametrize("options", [(), (f"--allow-host=https://api.example:{WEB_PORT}",)])
+def test_no_write_passes_to_a_host_that_has_just_refused(project: Project, options: tuple[str, ...]) -> None:
+    project.refuse_first_connection(WEB_PORT)
+    _, output = project.scan(*options, "--", "sh", "-c", f"curl -sS -d '' {WEB} || curl -sS -d '' {WEB}")
+    assert not project.received()
+    assert output["details"]["problem"] == StartProblem.TRAFFIC_NOT_ALLOWED
 
 
 def test_nothing_enters_a_tunnel_at_a_unix_socket_without_permission(project: Project) -> None:
