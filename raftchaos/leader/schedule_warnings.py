@@ -3,13 +3,22 @@
 Nobody watches a scheduled experiment start, so it must not add a fault to a service that is already in trouble.
 The leader judges by the reports of the nodes, and only the outcome enters the log.
 
-Only the experiment's targets and the objectives of its steady state count. One stale objective would otherwise stop
-every schedule.
+A warning blocks only an experiment that could make it worse. One full disk or one stale objective would otherwise stop
+every schedule. A state that is unknown blocks whatever a warning in its place could block.
+
+- A host's memory, disks and CPU get worse only under a fault on that host that can take them.
+- Any fault on a node can harm the traffic through that node's proxies.
+- An objective counts if the steady state names it. Otherwise its labels must name a service, a pod or a host that gets
+  a fault, and the first rule applies if it measures a resource.
 """
 
-from collections.abc import Collection, Sequence
+import contextlib
+from collections.abc import Iterator, Sequence
 from typing import Final, Protocol
 
+from raftchaos.analytics.objectives.exposure import exposure_of
+from raftchaos.analytics.results.metric_descriptor import Resource
+from raftchaos.analytics.results.recorded_metrics import describe
 from raftchaos.analytics.results.views import (
     InsightStatus,
     InsightWarning,
@@ -20,12 +29,20 @@ from raftchaos.analytics.results.views import (
 from raftchaos.cluster.state.execution import ExecutionState
 from raftchaos.cluster.state.targeting import select_nodes
 from raftchaos.cluster.state.task_summary import decode_summary
+from raftchaos.common.schema.fault_type import ALL_STORAGE
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.schedules import Schedule
+from raftchaos.faults.spec.registry import traits_of
+from raftchaos.node.objectives.cluster_faults import hosts_of
+from raftchaos.probes.metrics.promql import PromQlError, find_matchers, find_selectors
 
 MAX_WAIT_SECONDS: Final = 90.0
 """An obstacle that may be temporary is waited for this long. A warning ends within a minute of its cause."""
 _MAX_WARNING_AGE_SECONDS: Final = 60.0  # An analyst renews a breach every ten seconds, and it is reported every 30.
+_SERVICE_LABELS: Final = frozenset(
+    {"service", "service_name", "app", "job", "proxy", "workload", "deployment", "statefulset", "daemonset", "pod"}
+)
+"""The labels by which exporters and scrape configurations name the service or the pod that a series describes."""
 
 Obstacle = InsightWarning | UncheckedNode | ObjectiveSummary
 
@@ -47,28 +64,104 @@ class ClusterWarnings(Protocol):
 
 
 def obstacle_for(answers: ClusterWarnings, state: ExecutionState, experiment: ResolvedOrchestration) -> Obstacle | None:
-    """Return `find_obstacle` for the targets and the objectives of an experiment."""
-    objectives = {probe.objective for probe in experiment.steady_state if probe.objective is not None}
-    return find_obstacle(answers, select_nodes(state.nodes, experiment).names, objectives)
-
-
-def find_obstacle(answers: ClusterWarnings, targets: Collection[str], objectives: Collection[str]) -> Obstacle | None:
-    """Return the worst breach that concerns an experiment, or else a target or objective whose state is unknown.
+    """Return the worst breach that an experiment could make worse, or else an unknown state that may hide one.
 
     A node that has been declared failed is no obstacle, since it gets no fault.
-
-    Args:
-        targets: The nodes that the experiment targets.
-        objectives: The objectives that its steady state names. It does not matter which node analyzes an objective.
     """
+    reach = _Reach(state, experiment)
     for warning in answers.warnings:
-        is_relevant = warning.node in targets if warning.objective is None else warning.objective in objectives
-        if is_relevant and warning.status is InsightStatus.BREACHED:
+        if warning.status is InsightStatus.BREACHED and reach.can_worsen(warning):
             return warning
-    unknown = (node for node in answers.unchecked_nodes if node.cause is not UncheckedCause.FAILED)
-    unknown_target = next((node for node in unknown if node.node in targets), None)
-    unknown_objectives = (summary for summary in answers.unchecked_objectives if summary.name in objectives)
-    return unknown_target or next(unknown_objectives, None)
+    for unchecked in answers.unchecked_nodes:
+        if unchecked.cause is not UncheckedCause.FAILED and reach.can_worsen_node(unchecked.node):
+            return unchecked
+    return next((summary for summary in answers.unchecked_objectives if reach.can_worsen_objective(summary.name)), None)
+
+
+class _Reach:
+    """What the faults of an experiment can make worse, and where."""
+
+    def __init__(self, state: ExecutionState, experiment: ResolvedOrchestration) -> None:
+        self._state = state
+        self._nodes = select_nodes(state.nodes, experiment).names
+        self._resources = frozenset(_strained_resources(experiment))
+        self._named_objectives = {probe.objective for probe in experiment.steady_state}
+        self._names = frozenset(_affected_names(experiment))
+
+    def can_worsen(self, warning: InsightWarning) -> bool:
+        """Return whether the experiment could worsen the metric of a warning."""
+        if warning.objective is not None:  # It does not matter which node analyzes an objective.
+            return self.can_worsen_objective(warning.objective, warning.metric)
+        resource = describe(warning.metric).resource
+        return warning.node in self._nodes and (resource is None or resource in self._resources)
+
+    def can_worsen_node(self, name: str) -> bool:
+        """Return whether the experiment could worsen any of the metrics that a node records."""
+        return name in self._nodes and bool(self._resources or self._state.nodes[name].proxies)
+
+    def can_worsen_objective(self, name: str, series: str = "") -> bool:
+        """Return whether the experiment could worsen an objective, judged by its query and the name of one series."""
+        if name in self._named_objectives:
+            return True
+        stored = self._state.objectives.get(name)
+        if stored is None:
+            return False
+        labels = _labels_in(stored.source.query) | _labels_of(series)
+        exposure = exposure_of(stored.objective, labels)
+        measured: frozenset[Resource] = frozenset(exposure.storage or (["cpu"] if exposure.hosts else []))
+        if measured and measured.isdisjoint(self._resources):
+            return False
+        if not exposure.hosts.isdisjoint(hosts_of(self._nodes, self._state.nodes)):
+            return True
+        return any(self._is_affected(labels[label], exposure.namespaces) for label in _SERVICE_LABELS & labels.keys())
+
+    def _is_affected(self, label_value: str, namespaces: frozenset[str]) -> bool:
+        """Return whether a label names something that gets a fault. Either side may leave out the namespace."""
+        for full_name in self._names:
+            namespace, _, name = full_name.rpartition("/")
+            is_in_namespace = not namespace or not namespaces or namespace in namespaces
+            if label_value == full_name or (label_value == name and is_in_namespace):
+                return True
+        return False
+
+
+def _strained_resources(experiment: ResolvedOrchestration) -> Iterator[Resource]:
+    """Yield the resources of a host that an experiment's faults can take."""
+    for step in experiment.steps:
+        for fault in step.faults:
+            traits = traits_of(fault.type)
+            yield from traits.moved_storage
+            # A fault that can fill any storage either writes files or runs the user's code, and both take CPU time.
+            if traits.consumed_resource == "cpuTime" or traits.moved_storage == ALL_STORAGE:
+                yield "cpu"
+
+
+def _affected_names(experiment: ResolvedOrchestration) -> Iterator[str]:
+    """Yield the services, proxies and pods that an experiment's faults hit, with their namespace if that is known."""
+    for step in experiment.steps:
+        yield from map(str, step.pods)
+        yield from (f"{rule.namespace}/{rule.service}" for rule in step.pod_rules if rule.service)
+        for fault in step.faults:
+            yield from fault.common.proxies
+            yield from filter(None, (fault.common.service, fault.common.dependency))
+
+
+def _labels_in(query: str) -> dict[str, str]:
+    """Return the labels to which the selectors of a query are limited."""
+    labels: dict[str, str] = {}
+    with contextlib.suppress(PromQlError):
+        for selector in find_selectors(query):
+            labels |= _labels_of(selector.text)
+    return labels
+
+
+def _labels_of(selector: str) -> dict[str, str]:
+    """Return the labels that a selector or the name of a series sets to one value."""
+    try:
+        matchers = find_matchers(selector.partition("{")[2])
+    except PromQlError:
+        return {}
+    return {label: value for label, operator, value in matchers if operator == "="}
 
 
 def should_wait(obstacle: Obstacle, schedule: Schedule, state: ExecutionState, now_ms: int) -> bool:

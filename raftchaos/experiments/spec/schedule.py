@@ -79,8 +79,8 @@ class ScheduleSpec(SpecModel):
     suspend: Annotated[bool, "Whether the schedule is suspended; default false."] = False
     run_despite_warnings: Annotated[
         bool,
-        "Whether a task starts although a target node, or an objective that the steady state names, has an "
-        '"Act now" warning or is in an unknown state; default false.',
+        'Whether a task starts although it could make an "Act now" warning worse, or although the warnings that '
+        "concern it are unknown; default false.",
     ] = False
     history_limit: Annotated[
         int,

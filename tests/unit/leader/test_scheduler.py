@@ -229,7 +229,7 @@ def test_an_api_server_outage_of_a_minute_skips_no_firing() -> None:
 
 
 def breach_at(node: str, status: InsightStatus = InsightStatus.BREACHED, age_seconds: float = 5) -> InsightWarning:
-    return InsightWarning(node, "memory_percent", status, age_seconds, "Act now: the memory usage is 99 %.", "")
+    return InsightWarning(node, "error_ratio", status, age_seconds, "Act now: the error rate is 99 %.", "")
 
 
 async def _target_only_b(leader: LeasePeer, *, run_despite_warnings: bool = False) -> None:
@@ -246,7 +246,8 @@ async def _target_only_b(leader: LeasePeer, *, run_despite_warnings: bool = Fals
 @pytest.mark.parametrize(
     ("obstacle", "is_allowed", "reason", "delay_seconds"),
     [
-        (breach_at("b"), False, 'b has a warning: "Act now: the memory usage is 99 %." To run regardless', 0),
+        (breach_at("b"), False, 'b has a warning: "Act now: the error rate is 99 %." To run regardless', 0),
+        (replace(breach_at("b"), metric="disk_percent"), False, "", 0),
         (breach_at("b"), True, "", 0),
         (breach_at("c"), False, "", 0),
         (breach_at("b", InsightStatus.APPROACHING), False, "", 0),

@@ -13,12 +13,15 @@ from raftchaos.analytics.results.collection import CollectionState, CollectionSt
 from raftchaos.cli.mcp.server import Tools
 from raftchaos.cluster.state.objectives import ObjectiveAccess
 from raftchaos.cluster.state_machine.commands import RegisterNode, ReportObjectiveAccess
+from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.system.clock import SystemClock
-from raftchaos.leader.schedule_warnings import find_obstacle
+from raftchaos.leader.schedule_warnings import obstacle_for
 from raftchaos.node.fanout import FanoutResult
 from raftchaos.node.health.survey import Survey
+from raftchaos.probes.spec.resolved import ResolvedProbe
 from tests.support.analytics.objectives import Shape, history, line, objective, raised, readings
 from tests.support.cli import AsyncCliRunner
+from tests.support.core.state_machine_driver import orchestration
 from tests.support.fakes.fake_analyst import FakeAnalyst
 from tests.support.fakes.fake_peer import DIRECTORY, FAULTS, FakePeer, ServedPeers
 
@@ -72,8 +75,10 @@ async def test_a_breach_counts_wherever_it_is_analyzed(served: ServedPeers, tmp_
     status = await served.client.status()
     assert status.unsafe_reasons == ("objectives at risk: disks",)
     survey = Survey([peer.own_warnings()])
-    assert find_obstacle(survey, ["node-3"], ["disks"]) == survey.warnings[0]
-    assert find_obstacle(survey, ["node-2"], []) is None
+    probe = ResolvedProbe("disks", "prometheus", {}, {}, objective="disks")
+    watching = orchestration(targets=TargetRule(names=("node-3",)), steady_state=(probe,))
+    assert obstacle_for(survey, peer.state, watching) == survey.warnings[0]
+    assert obstacle_for(survey, peer.state, orchestration(targets=TargetRule(names=("node-2",)))) is None
 
 
 async def test_the_objective_of_a_silent_node_is_unknown(
