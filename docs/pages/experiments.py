@@ -92,8 +92,10 @@ spec:
     ),
     _Section(
         "targetNodes",
-        "Selects the nodes; the default is all active nodes. `count` and `percent` choose by the seed and the node "
-        "names, so the nodes chosen for 10 % are always among those chosen for 50 %.",
+        "Selects the nodes; the default is all active nodes. If that would give several hosts a fault at once that "
+        "selects no service or proxy, the experiment needs `targetNodes`, a `rollout` or a limit on nodes. "
+        "`count` and `percent` choose by the seed and the node names, so the nodes chosen for 10 % are always among "
+        "those chosen for 50 %.",
         TargetNodes,
         """\
 apiVersion: raftchaos.io/v1
@@ -139,8 +141,8 @@ spec:
         'when the clocks change. `schedule: "0 2 * * *"` is short for `{cron: "0 2 * * *"}`.\n\n'
         "A schedule has the name of its experiment. To change it, use `raftchaos run FILE --replace`. Without that "
         "option, a different schedule of the same name is refused.\n\n"
-        'A run is skipped while a target node has an ["Act now" warning](analytics.md#warnings), and '
-        "`raftchaos schedule show` gives the warning. If the node's warnings are unknown or out of date, or the "
+        'A run is skipped while it could make an ["Act now" warning](analytics.md#warnings) worse, and '
+        "`raftchaos schedule show` gives the warning. If the warnings are unknown or out of date, or the "
         "previous task has only just ended, the run first waits for up to 90 s. `raftchaos schedule trigger` runs "
         "regardless.",
         ScheduleSpec,

@@ -34,6 +34,7 @@ from raftchaos.client.messages.cluster import (
 from raftchaos.client.messages.faults import ProxyBody
 from raftchaos.client.messages.problems import RepairBody, RepairResponse
 from raftchaos.client.messages.reverts import DismissalBody, DismissalResponse
+from raftchaos.cluster.admission.default_targets import check_default_targets
 from raftchaos.cluster.state.probe_assignment import place_loopback_probes
 from raftchaos.cluster.state.secrets import concealer_of
 from raftchaos.cluster.state.task_summary import decode_summary, fingerprint
@@ -143,7 +144,7 @@ async def preview(context: Context, request: web.Request) -> web.StreamResponse:
     """Show what an experiment would do now (a dry run). The target nodes are asked to check the experiment only if the
     caller is an operator.
     """
-    orchestration, _ = await resolve_submission(context, await parse_body(request, PreviewBody))
+    orchestration, _ = await _validate_submission(context, await parse_body(request, PreviewBody))
     concealer = concealer_of(orchestration, context.services.state.nodes)
     with _concealing_errors(concealer):
         view = await dry_run(context, orchestration)
@@ -157,6 +158,7 @@ async def dry_run(context: Context, orchestration: ResolvedOrchestration) -> Pre
     # A node's checks of an experiment might run as root, so a read-only viewer must not be able to trigger them.
     is_operator = caller is not None and caller.allows(Role.OPERATOR)
     try:
+        check_default_targets(context.services.state.nodes, orchestration)
         orchestration = await complete_probes(context, orchestration)
         if is_operator:
             orchestration = await context.services.resolve_pods(orchestration)
@@ -371,7 +373,14 @@ async def resolve_submission(context: Context, body: PreviewBody) -> tuple[Resol
         InvalidDocument: The document is invalid.
         UsageError: The document was sent as text instead of a JSON object.
         Busy: Too many documents are waiting for validation.
+        Refused: The experiment names no target, and would hit several hosts at once.
     """
+    orchestration, schedule = await _validate_submission(context, body)
+    check_default_targets(context.services.state.nodes, orchestration)
+    return orchestration, schedule
+
+
+async def _validate_submission(context: Context, body: PreviewBody) -> tuple[ResolvedOrchestration, Schedule | None]:
     document = body.document
     if isinstance(document, str):
         raise UsageError(

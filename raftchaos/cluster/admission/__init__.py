@@ -2,6 +2,7 @@
 
 - `admission` accepts or refuses an experiment, and reserves space for it in the replicated state.
 - `capability` checks that the experiment's nodes can run its steps.
+- `default_targets` refuses a new document that would hit several hosts without naming a target.
 - `blast_radius` decides whether a planned run may start.
 - `estimate` computes the progress that users see.
 """

@@ -279,3 +279,18 @@ async def test_the_shell_completes_tasks_nodes_and_fault_types(
         with pytest.raises(SystemExit):
             await asyncio.to_thread(main, [])
         assert [line.removeprefix("plain,") for line in capsys.readouterr().out.splitlines()] == expected
+
+
+@pytest.mark.parametrize(("schedule", "options"), [({}, ()), ({}, ("--dry-run",)), ({"schedule": "@daily"}, ())])
+async def test_an_experiment_without_a_target_is_not_run_on_all_hosts(
+    served: ServedPeers, ask: AsyncCliRunner, tmp_path: Path, schedule: dict[str, str], options: tuple[str, ...]
+) -> None:
+    spec = {"steps": [{"name": "busy", "scenario": "cpu_load"}], **schedule}
+    document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "metadata": {"name": "a"}, "spec": spec}
+    file = tmp_path / "busy.json"
+    file.write_text(json.dumps(document))
+    result = await ask("run", str(file), *options)
+    assert result.code == 5
+    assert "targetNodes: {percent: 100}" in " ".join((result.out + result.err).split())
+    assert not served.peers[0].state.tasks
+    assert not served.peers[0].state.schedules
