@@ -16,9 +16,9 @@ from raftchaos.cli.options import client_options
 from raftchaos.cli.peers.connection import call_peer, find_project_peer, member_fallback, select_cluster
 from raftchaos.cli.views.output import escape, print_note, show
 from raftchaos.cli.views.reverts import revert_exit_code, revert_parts
-from raftchaos.common.errors import RaftchaosError, RevertFailed, Unreachable
+from raftchaos.common.errors import START_A_PEER, RaftchaosError, RevertFailed, Unreachable
 from raftchaos.common.hints import RunCommand
-from raftchaos.common.network.address import AUTO_PEER, is_peer_named
+from raftchaos.common.network.address import AUTO_PEER, DEFAULT_API, is_peer_named
 lazy from raftchaos.client.api_client import Client
 lazy from raftchaos.client.contexts import TOKEN_VARIABLE, Login, local_address, usable_logins
 lazy from raftchaos.client.messages.cluster import HaltResponse
@@ -26,10 +26,16 @@ lazy from raftchaos.client.other_members import AbsentPeer
 lazy from raftchaos.client.reverts.confirmation import with_undo_journal
 lazy from raftchaos.client.reverts.wording import describe_unconfirmed
 lazy from raftchaos.common.identity.local_data_dirs import is_project_data_dir
-lazy from raftchaos.common.identity.unix_socket import LocalPeer, data_dir_of, find_socket, local_peers
+lazy from raftchaos.common.identity.unix_socket import LocalPeer, data_dir_of, find_socket, local_peers, was_killed
 lazy from raftchaos.common.text import format_names
 lazy from raftchaos.faults.journal.offline_revert import open_runs
 lazy from raftchaos.node.data_directory import read_identity
+lazy from raftchaos.scan.proxies.folder import existing_folders
+lazy from raftchaos.scan.proxies.halt import halt_scan
+
+
+class _NoCluster(Unreachable):
+    """No peer has responded, and nothing suggests that the user has one."""
 
 
 @click.command("halt")
@@ -41,9 +47,8 @@ def command(reason: str, peers: str, output: str) -> int:
     Waits up to five seconds for each node to confirm its reverts. If one does not, it is named, and the exit code is 6.
     It is 0, however, if the halt is in the log and no experiment has a fault on the silent node.
 
-    Unless you name a peer, your pytest runs on this machine are halted too. If you run only those and the peers of
-    projects, so is the cluster of your latest login.
-    A scan needs no peer, so end it with Ctrl-C.
+    Unless you name a peer, your scans and pytest runs on this machine are halted too. If you run only those and the
+    peers of projects, so is the cluster of your latest login.
 
     Works without a quorum too: the contacted peer reverts its own faults and notifies all peers that it reaches. If the
     network is split, name several peers with --peer. If the peer of this machine is down or frozen, the other members
@@ -60,19 +65,30 @@ def command(reason: str, peers: str, output: str) -> int:
     temporary_addresses = [peer.address for peer in running_peers if peer.is_temporary]
     logins = _other_logins() if running_peers else []
     hidden_login = logins.pop(0) if logins and _hides_login(running_peers, logins[0]) else None
-    with ThreadPoolExecutor(len(temporary_addresses) + 1) as pool:
+    scan_folders = [] if is_peer_named(peers) else existing_folders()
+    with ThreadPoolExecutor(len(temporary_addresses) + len(scan_folders) + 1) as pool:
+        scan_halts = [pool.submit(halt_scan, folder) for folder in scan_folders]
         login_halt = None if hidden_login is None else pool.submit(_halt_login, hidden_login, reason)
         temporary_halts = {
             address: pool.submit(_halt_as_local_user, address, reason) for address in temporary_addresses
         }
         try:
             response = _halt_cluster(peers, reason, temporary_halts, has_local_peer=bool(running_peers))
+        except _NoCluster:
+            if all(halt.result() is None for halt in scan_halts):
+                raise
+            response = None
         finally:
+            confirmations = [is_confirmed for halt in scan_halts if (is_confirmed := halt.result()) is not None]
             other_exit_codes = [
                 _report_other_halt(f"the test run at {address}", halt) for address, halt in temporary_halts.items()
             ]
+            other_exit_codes += map(_report_scan_halt, confirmations)
             if hidden_login is not None and login_halt is not None:
                 other_exit_codes.append(_report_login_halt(hidden_login, login_halt))
+    if response is None:
+        show(output, {"haltedScans": len(confirmations)}, "No peer runs on this machine, so only scans were halted.")
+        return max(other_exit_codes)
     show(output, response, *_halt_parts(response))
     if len(addresses) > 1:
         print_note(f"note: you run peers at {', '.join(addresses)}; halt those of other clusters with --peer")
@@ -127,13 +143,21 @@ def _halt_cluster(
             peers, halt_own_peer, lambda client: client.halt(reason), even_if_named=True
         )
     except Unreachable as error:
-        scan_hint = "to end a scan, press Ctrl-C in its terminal"
-        hint_text = f"{error.hint}; {scan_hint}; to revert the faults of a machine without its peer"
+        has_no_cluster = not has_local_peer and _suggests_no_cluster(error)
+        hint_text = f"{error.hint}; to revert the faults of a machine without its peer"
         error.hint = RunCommand(hint_text, "raftchaos fault revert --all")
+        if has_no_cluster:
+            raise _NoCluster(error.message, hint=error.hint, details=error.details) from error
         raise
     if absent_peer is None or absent_peer.is_running:
         return response
     return _with_undo_journal(response, absent_peer)
+
+
+def _suggests_no_cluster(error: Unreachable) -> bool:
+    """Return whether only the default address was tried, and the user has neither a login nor a peer that has died."""
+    advises_new_peer = isinstance(error.hint, RunCommand) and error.hint.purpose == START_A_PEER.purpose
+    return advises_new_peer and error.details.get("peers") == [DEFAULT_API] and not was_killed(DEFAULT_API)
 
 
 def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse:
@@ -149,6 +173,15 @@ def _with_undo_journal(response: HaltResponse, peer: AbsentPeer) -> HaltResponse
     print_note(f"note: for {peer.book.node}, the undo journal in {peer.data_dir} was checked instead")
     directory_id = None if identity is None else identity.directory_id
     return replace(response, reverts=with_undo_journal(response.reverts, peer.book.node, runs, directory_id))
+
+
+def _report_scan_halt(is_confirmed: bool) -> int:
+    """Print the outcome of a scan's halt, and return its exit code."""
+    if is_confirmed:
+        print_note("note: halted a scan, whose faults are reverted")
+        return 0
+    print_note("warning: a scan is halted, but has not confirmed its reverts")
+    return RevertFailed.spec.exit_code
 
 
 def _report_other_halt(subject: str, halt: Future[HaltResponse]) -> int:

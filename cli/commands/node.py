@@ -5,6 +5,9 @@ If a majority of the voters is lost, `force-new-cluster` creates a new cluster f
 
 import asyncio
 import contextlib
+import os
+import time
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -19,14 +22,18 @@ from raftchaos.cli.views.output import escape, format_value, show, split_camel_c
 from raftchaos.cli.views.reverts import unconfirmed_exit_code, unconfirmed_parts
 from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state.unconfirmed import of_ended_runs
-from raftchaos.common.errors import NotFound, Refused
+from raftchaos.common.errors import NoQuorum, NotFound, OutcomeUnknown, RaftchaosError, Refused, Unreachable
+from raftchaos.common.hints import RunCommand
 from raftchaos.common.system.files import absolute_path
 lazy from raftchaos.cli.peers.data_dirs import only_data_dir
 lazy from raftchaos.client.api_client import Client
 lazy from raftchaos.client.messages.cluster import NodeRemovalResponse, NodeView
+lazy from raftchaos.common.subprocesses import spawn
 lazy from raftchaos.node.config import default_data_dir
 lazy from raftchaos.peer.recovery.offline import RecoveryCandidate, force_new_cluster, inspect_directory
 
+_STDERR_DESCRIPTOR: Final = 2
+_RESTART_TIMEOUT_SECONDS: Final = 60.0
 _DRAIN_POLL_SECONDS: Final = 0.5
 NODE_ARGUMENT = click.argument("name", metavar="NAME", shell_complete=complete_node)
 
@@ -152,26 +159,25 @@ def show_(name: str, peers: str, output: str) -> None:
 
 @command.command("drain")
 @NODE_ARGUMENT
+@click.argument("maintenance", metavar="[-- COMMAND...]", nargs=-1)
 @click.option("--wait", is_flag=True, help="Wait until the node has no runs, so that its peer can be stopped.")
 @client_options
-def drain(name: str, wait: bool, peers: str, output: str) -> int:
+def drain(name: str, maintenance: tuple[str, ...], wait: bool, peers: str, output: str) -> int:
     """Stop giving the node NAME new runs; its current runs continue.
+
+    With a COMMAND, wait for those runs, run the command, and then lift the drain, unless the node was drained before.
+    If the command fails, the node stays drained, and the exit code is 1.
 
     The exit code is 6 if a run of the node has ended without a confirmed revert.
 
     \b
-    Example:
+    Examples:
       raftchaos node drain node-2 --wait
+      raftchaos node drain node-2 -- systemctl reload raftchaos
     """
-
-    async def request(client: Client) -> NodeView:
-        node = await client.drain(name)
-        while wait and node.live_runs:
-            await asyncio.sleep(_DRAIN_POLL_SECONDS)
-            node = await client.node(name)
-        return node
-
-    node = call_peer(peers, request)
+    if maintenance:
+        return _maintain(name, maintenance, peers, output)
+    node = call_peer(peers, lambda client: _drain(client, name, wait=wait))
     suffix = ""
     if wait and not of_ended_runs(node.unconfirmed_faults):
         # The cluster ends the runs of a failed node without hearing from it.
@@ -179,6 +185,57 @@ def drain(name: str, wait: bool, peers: str, output: str) -> int:
         suffix = ", but has failed, so its faults are unknown" if has_failed else ", and has no active runs"
     show(output, node, f"{escape(name)} accepts no new runs{suffix}", *unconfirmed_parts(node.unconfirmed_faults))
     return unconfirmed_exit_code(node.unconfirmed_faults)
+
+
+async def _drain(client: Client, name: str, *, wait: bool) -> NodeView:
+    node = await client.drain(name)
+    while wait and node.live_runs:
+        await asyncio.sleep(_DRAIN_POLL_SECONDS)
+        node = await client.node(name)
+    return node
+
+
+def _maintain(name: str, maintenance: Sequence[str], peers: str, output: str) -> int:
+    """Run a command while a node is drained. A drain from before protects the host, so it stays."""
+    was_drained = call_peer(peers, lambda client: client.node(name)).drained
+    node = call_peer(peers, lambda client: _drain(client, name, wait=True))
+    try:
+        _run_maintenance(maintenance)
+        if not was_drained:
+            node = _uncordon_after_restart(name, peers)
+    except RaftchaosError as error:
+        error.message += f", so {name} stays drained"
+        if not was_drained:
+            error.hint = RunCommand("once its peer works, give it runs again", f"raftchaos node uncordon {name}")
+        raise
+    summary = f"{name} stays drained, as it was before" if was_drained else f"{name} is no longer drained"
+    show(output, node, escape(summary), *unconfirmed_parts(node.unconfirmed_faults))
+    return unconfirmed_exit_code(node.unconfirmed_faults)
+
+
+def _run_maintenance(command: Sequence[str]) -> None:
+    """Run the user's command, whose output must not mix with the result. Raises `RaftchaosError` if it fails."""
+    hint = "correct the command, and run it again"
+    try:
+        exit_code = spawn.start_user_command(
+            [*map(os.fsencode, command)], os.environb, stdout=_STDERR_DESCRIPTOR
+        ).wait()
+    except OSError as error:
+        raise RaftchaosError(f"cannot run {command[0]}: {error.strerror}", hint=hint) from None
+    if exit_code:
+        raise RaftchaosError(f"{command[0]} exited with {exit_code}", hint=hint)
+
+
+def _uncordon_after_restart(name: str, peers: str) -> NodeView:
+    """Lift a drain as soon as the cluster answers. The command may have restarted the peer or the leader."""
+    deadline = time.monotonic() + _RESTART_TIMEOUT_SECONDS
+    while True:
+        try:
+            return call_peer(peers, lambda client: client.uncordon(name))
+        except Unreachable, NoQuorum, OutcomeUnknown:
+            if time.monotonic() > deadline:
+                raise
+            time.sleep(_DRAIN_POLL_SECONDS)
 
 
 @command.command("uncordon")

@@ -27,10 +27,12 @@ lazy from raftchaos.scan.wording.coverage import describe_skipped
 lazy from raftchaos.scan.wording.databases import describe_access
 lazy from raftchaos.scan.wording.left_behind import describe_left_behind
 lazy from raftchaos.scan.wording.sentences import describe_failure_without_faults, request_label
-lazy from raftchaos.scan.workflow.scan import Scan
+lazy from raftchaos.scan.workflow.scan import Scan, ScanHalted
 
 DEFAULT_APPLICATION: Final = Path("chaos/application.yaml")
 _MAX_DURATION_SECONDS: Final = 6 * 3600
+_HALTED_EXIT_CODE: Final = 4
+"""The exit code of a halted scan, which is that of a halted experiment."""
 
 
 def positive_duration(text: str) -> float:
@@ -93,17 +95,20 @@ def run_scan(
     display = ScanDisplay(findings, scan.addresses, scan.untouched_destinations, output=output, accepted=plan.accepted)
     try:
         result = _run(scan, display)
-    except KeyboardInterrupt, SystemExit:
+    except (KeyboardInterrupt, SystemExit, ScanHalted) as ending:
+        is_halted = isinstance(ending, ScanHalted)
         # Many users press Ctrl-C twice, which must not cut the findings short.
         previous_handler = signal.signal(signal.SIGINT, signal.SIG_IGN)
         try:
-            print_note("interrupted")
+            print_note("halted by `raftchaos halt`" if is_halted else "interrupted")
             print_note("the scan's faults are reverted")  # They have ended with its proxy process.
             _print_closed_proxies(plan)
             if scan.result is not None:
                 show_partial_result(scan, scan.result)
         finally:
             signal.signal(signal.SIGINT, previous_handler)
+        if is_halted:
+            raise SystemExit(_HALTED_EXIT_CODE) from None
         raise
     _print_closed_proxies(plan)
     return scan, result

@@ -122,7 +122,7 @@ class Gap(StrEnum):
     FAILS_WHEN_REPEATED = "fails_when_repeated"
     """A request that was built for an operation of an OpenAPI document has worked only once."""
     NEVER_WROTE = "never_wrote"
-    """The service has accepted the request for a writing operation, but has not been seen to store or send anything."""
+    """The service has accepted a request that should write, but has not been seen to store or send anything."""
     NEEDS_LOGIN = "needs_login"
     """An operation was refused, and the scan has no credentials."""
     FORBIDDEN = "forbidden"

@@ -5,6 +5,7 @@ In the scan:
 - `local` starts that process and its proxies.
 - `session` switches their faults, keeps renewing the lease on those, and receives the calls that the proxies saw.
 - `tracer` uses it to accumulate the trace of a trial, and `rate_limit` waits when the service refuses requests.
+- `halt` lets `raftchaos halt` end the scan.
 - `addresses` tells the tracer which recipients of mail belong to a run of a flow.
 
 In the proxy process:

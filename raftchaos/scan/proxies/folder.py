@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.common.system.files import is_locked, open_lock
-from raftchaos.common.system.runtime_directory import runtime_directory
+from raftchaos.common.system.runtime_directory import candidate_directories, is_trusted_directory, runtime_directory
 
 _PREFIX: Final = "scan-"
 
@@ -24,6 +24,7 @@ class ScanFolder:
     def __init__(self, path: Path) -> None:
         self.path = path
         self.control_socket = path / "control"
+        self.halt_socket = path / "halt"
         self._lock_file = path / "lock"
         self._link_to_outside = path / "outside"
 
@@ -54,6 +55,12 @@ class ScanFolder:
 def choose_folder() -> ScanFolder:
     """Return the folder for a new scan. Raises `HostEnvironmentError` if there is no usable runtime directory."""
     return ScanFolder(runtime_directory() / f"{_PREFIX}{secrets.token_hex(8)}")
+
+
+def existing_folders() -> list[ScanFolder]:
+    """Return the folders of this user's scans, including those that have been killed."""
+    directories = filter(is_trusted_directory, candidate_directories())
+    return [ScanFolder(path) for directory in directories for path in sorted(directory.glob(f"{_PREFIX}*"))]
 
 
 def remove_abandoned_folders() -> None:

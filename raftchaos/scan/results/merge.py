@@ -49,6 +49,7 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
         sites=_merge_sites(results),
         operations=_merge_operations(results),
         unreached_requests=_distinct((result.unreached_requests for result in results), lambda entry: entry.request),
+        ineffective_requests=_distinct((result.ineffective_requests for result in results), str),
         decided_trials=_distinct((result.decided_trials for result in results), str),
         skipped_checks=results[0].skipped_checks,
         dependencies_with_faults=tuple(sorted(with_faults)),

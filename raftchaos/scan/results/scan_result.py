@@ -438,6 +438,8 @@ class ScanResult(Record, frozen=True):
     """All operations of the OpenAPI document, if the scan has one."""
     unreached_requests: tuple[SkippedRequest, ...] = ()
     """The user's requests and steps whose calls are unknown, because the scan has ended before it got to them."""
+    ineffective_requests: Texts = ()
+    """The user's requests and steps that should write, but were never seen to."""
     decided_trials: Texts = ()
     """The `Replay.trial_id` of the trials that have taken effect, and have been judged."""
     skipped_checks: Texts = ()

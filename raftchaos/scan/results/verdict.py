@@ -303,6 +303,8 @@ def _untested_parts(result: ScanResult) -> Iterator[Reason]:
     for unreached in result.unreached_requests:
         reason = _untested(unreached.reason, unreached.request, Requirement.EVERY_REQUEST)
         yield replace(reason, site=Site(unreached.request))
+    for name in result.ineffective_requests:
+        yield replace(_untested(Gap.NEVER_WROTE, name, Requirement.EVERY_REQUEST), site=Site(name))
     for file in result.sqlite_files:
         yield _untested(Gap.SQLITE_FILE, file, Requirement.EVERY_DEPENDENCY)
     if result.may_lack_sqlite_files:

@@ -83,6 +83,13 @@ class TrafficGuard:
         """Return the time on a monotonic clock that leaves out only the waits for the user's answers."""
         return time.monotonic() - self._answer_seconds
 
+    @property
+    def has_passed_writes(self) -> bool:
+        """Whether the service has sent more than reads to another machine, with the user's permission."""
+        return any(
+            traffic.sender is not Sender.FLOW and traffic.kind is not TrafficKind.READ for traffic in self._passed
+        )
+
     def _admit(self, traffic: Traffic) -> bool:
         if not self._is_allowed(traffic):
             if traffic not in self.unallowed and len(self.unallowed) < _MAX_RECORDED:

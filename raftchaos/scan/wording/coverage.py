@@ -192,6 +192,12 @@ def describe_gaps(result: ScanResult) -> tuple[str, ...]:
         names = format_names([without_backticks(entry.request) for entry in unreached])
         explanation = explain_gap(unreached[0].reason, unreached[0].request, result.requests).text
         sentences.append(f"The scan did not get to {names}: {explanation}.")
+    if result.ineffective_requests:
+        names = format_names([without_backticks(name) for name in result.ineffective_requests])
+        sentences.append(
+            f"{names} got no error, but wrote nothing. Check the body and the login, since a redirect or a page can "
+            "hide a refusal. If no write is due, accept that with `--update-accepted`."
+        )
     for explanation, sites in sorted(untested.items(), key=lambda item: (_rank_of_kind(item[1][0]), -len(item[1]))):
         sentences.append(f"{_count_by_kind(sites)}, namely {_describe_sites(sites)}: {explanation}.")
     # A refusal has its own sentence, which names the dropped requests.

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import dataclasses
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from pathlib import Path
 
 from raftchaos.capture.compose.project import Project
@@ -18,6 +18,7 @@ from raftchaos.scan.databases.server import ServerAddress
 from raftchaos.scan.databases.sqlite.session import SqliteDatabases, can_read_sqlite
 from raftchaos.scan.inputs.declared_requests import application_requests, without_duplicates
 from raftchaos.scan.inputs.plan import DependencyUnreachable, RowsNotice, ScanNotice, ScanPlan
+from raftchaos.scan.proxies.halt import accepting_halts
 from raftchaos.scan.proxies.local import LocalProxies, running_proxies
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.results.progress import ScanEvent
@@ -69,10 +70,15 @@ class ScanEnvironment:
         """The program, if it is a Compose service."""
         return self.program if isinstance(self.program, ComposeService) else None
 
-    async def open(self, cleanup: contextlib.AsyncExitStack) -> LocalProxies:
-        """Start the proxy process, and make the program ready to be started. `cleanup` stops all of that."""
+    async def open(self, cleanup: contextlib.AsyncExitStack, halt: Callable[[], Awaitable[None]]) -> LocalProxies:
+        """Start the proxy process, and make the program ready to be started. `cleanup` stops all of that.
+
+        Args:
+            halt: Ends the scan for `raftchaos halt`, and returns once its faults have ended.
+        """
         proxies = await cleanup.enter_async_context(running_proxies(self.plan.proxies, self.plan.ca_files))
         self._proxies = proxies
+        await cleanup.enter_async_context(accepting_halts(proxies.folder, halt))
         await self._announce_unreachable_dependencies()
         cleanup.push_async_callback(self.guard.close)
         cleanup.push_async_callback(self.sqlite.close)

@@ -37,7 +37,7 @@ from raftchaos.scan.workflow.environment import ScanEnvironment
 from raftchaos.scan.workloads.flows.runner import StepRequest
 from raftchaos.scan.workloads.flows.service import ServiceFlows
 from raftchaos.scan.workloads.http.requests import HttpScanRequest
-from raftchaos.scan.workloads.openapi.coverage import ineffective_writes, scanned_operations
+from raftchaos.scan.workloads.openapi.coverage import ineffective_own_writes, ineffective_writes, scanned_operations
 from raftchaos.scan.workloads.openapi.maker import CLEAN_UP_SECONDS, FlowMaker
 from raftchaos.scan.workloads.openapi.service import DocumentedService
 from raftchaos.scan.workloads.sources import NewRequests
@@ -356,6 +356,13 @@ class ServiceRequests:
         """Return the user's requests and steps that work, but for which the scan has ended too early."""
         names = [request.name for new in self._ready for request in new.requests]
         return tuple(SkippedRequest(_early_ending(result), name) for name in names if name in self.own_names)
+
+    def ineffective_requests(self, knowledge: Knowledge) -> tuple[str, ...]:
+        """Return the user's requests and steps that should write, but were never seen to."""
+        if self._guard.has_passed_writes:  # The calls to other machines are in no trace, so any request may have one.
+            return ()
+        single_names = {request.name for request in self._given if not _is_sequence(request)}
+        return tuple(ineffective_own_writes(knowledge, single_names, self.own_names - single_names))
 
     def operations(self, result: ScanResult, knowledge: Knowledge) -> tuple[DocumentedOperation, ...]:
         """Return all operations of the document, each with the reason why it was not scanned, if it was not."""

@@ -25,7 +25,7 @@ from raftchaos.capture.traffic import Traffic
 from raftchaos.capture.untouched import (
     UntouchedDestination,
 )
-from raftchaos.common.errors import RaftchaosError, UsageError
+from raftchaos.common.errors import Halted, RaftchaosError, UsageError
 from raftchaos.scan.checks.framework.check import Check, DeploymentCheck, JobCheck
 from raftchaos.scan.checks.framework.registry import CheckSelection, select_checks
 from raftchaos.scan.databases.sqlite.session import SqliteSession
@@ -79,6 +79,10 @@ from raftchaos.scan.workloads.requests import RequestWorkload, Service
 lazy from raftchaos.scan.recording.files import Recorder  # Some builds of Python lack the module `lzma`.
 
 
+class ScanHalted(Halted):
+    """`raftchaos halt` has ended the scan."""
+
+
 class _StartAgain(Exception):
     """The start has failed for a reason that this plan removes."""
 
@@ -115,6 +119,8 @@ class Scan:
         self._recorder: Recorder | None = None
         self._preparation_seconds = 0.0
         """The part of the scan's time that has passed before the engine."""
+        self._trials: asyncio.Task[ScanResult] | None = None
+        self._is_halted = False
         self._started_at = datetime.now(UTC)
 
     @property
@@ -162,6 +168,7 @@ class Scan:
 
         Raises:
             ScanNotStarted: The service or the batch job does not work without faults, or has no dependency.
+            ScanHalted: `raftchaos halt` has ended the scan. `result` has the findings so far, as after a cancellation.
             UsageError: The command cannot be started, or the OpenAPI document is unusable.
             RaftchaosError: The proxy process cannot be started, or the address of a named proxy is taken.
         """
@@ -172,21 +179,35 @@ class Scan:
             application = self._plan.application
             on_notice(JobNotRun(public_name(self._plan.command), None if application is None else application.file))
             return None
+        task = asyncio.current_task()
+        assert task is not None, "a coroutine runs in a task"
         while True:
             self._environment.on_event = on_event
             self._environment.on_notice = on_notice
             self._environment.guard.ask = ask
             self._startup.ask_token = ask_token
             try:
-                return await self._start_and_run()
+                return await self._start_and_run(task)
+            except asyncio.CancelledError:
+                if self._is_halted and not task.uncancel():
+                    raise ScanHalted("the scan was halted", hint="start it again when that is safe") from None
+                raise
             except _StartAgain as again:
                 self._environment = ScanEnvironment(again.plan)
                 self._startup = Startup(self._environment)
 
-    async def _start_and_run(self) -> ScanResult | None:
+    async def _halt(self, task: asyncio.Task[object]) -> None:
+        """Cancel the scan's task, and wait for its trial to end. A scan that is already ending keeps its clean-up."""
+        if self.result is None and not self._is_halted and not task.cancelling():
+            self._is_halted = True
+            task.cancel()
+        if self._trials is not None:
+            await asyncio.wait([self._trials])
+
+    async def _start_and_run(self, task: asyncio.Task[object]) -> ScanResult | None:
         environment = self._environment
         async with contextlib.AsyncExitStack() as cleanup:
-            proxies = await environment.open(cleanup)
+            proxies = await environment.open(cleanup, lambda: self._halt(task))
             # This callback runs after the clean-up of the flows.
             cleanup.push_async_callback(self._announce_data_left_behind)
             flows = await self._startup.open_flows(cleanup)
@@ -377,6 +398,7 @@ class Scan:
     ) -> ScanResult:
         """Run the trials. If this is cancelled, `result` has the findings so far."""
         trials = asyncio.create_task(engine.run())
+        self._trials = trials
         self._cancel_on_danger(engine.cancel)
         try:
             await asyncio.wait([trials])
@@ -534,9 +556,12 @@ def _with_untested_requests(result: ScanResult, source: ServiceRequests, knowled
     # A request that is built from OpenAPI is only a guess, and is counted as an operation.
     failing_names = {request.name for request in completed.requests if not request.normal_outcome.is_good}
     own_failure = Gap.REQUEST_FAILS if failing_names & source.own_names else None
+    operations = source.operations(result, knowledge)
+    listed_names = {operation.name for operation in operations if operation.gap is Gap.NEVER_WROTE}
     completed = replace(
         completed,
-        operations=source.operations(result, knowledge),
+        operations=operations,
+        ineffective_requests=tuple(name for name in source.ineffective_requests(knowledge) if name not in listed_names),
         unreached_requests=source.unreached_requests(result),
         stopped_by=main_ending(result.stopped_by, own_failure),
     )

@@ -46,15 +46,15 @@ def shell(command_line: str, cluster: Cluster, seconds: float) -> subprocess.Com
 
 def run_documented_command(command: str, cluster: Cluster, peer: PeerProcess) -> None:
     """Run one command of the page with the name and address of this peer."""
-    if command.startswith(RELOAD):  # There is no systemd here, so do what it would do.
-        command = f"raftchaos reload --peer 127.0.0.1:{peer.api}"
+    # There is no systemd here, so do what it would do.
+    command = command.replace(RELOAD, f"raftchaos reload --peer 127.0.0.1:{peer.api}")
     process = shell(command.replace("NAME", peer.name), cluster, 90)
     assert process.returncode == 0, process
 
 
 def test_a_rolling_restart_as_it_is_documented_fails_no_task_and_no_request(shop: Shop, tmp_path: Path) -> None:
     commands = documented_commands()
-    assert any(command.startswith(RELOAD) for command in commands)
+    assert any(RELOAD in command for command in commands)
     cluster = shop.start(3).cluster
     file = tmp_path / "experiment.json"
     file.write_text(json.dumps(orchestration("parallel", [outage(f"step-{number}", 1.5) for number in range(4)])))

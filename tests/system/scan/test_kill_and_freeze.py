@@ -6,8 +6,10 @@ The scanned request is sound, so any finding would be false.
 import contextlib
 import json
 import os
+import shlex
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
@@ -198,3 +200,34 @@ def test_a_scan_whose_terminal_is_closed_writes_its_report(project: Project) -> 
             assert any(b"Faults will be injected" in line for line in screen)
         assert scan.wait(WAIT_SECONDS) == 128 + signal.SIGHUP
     assert json.loads((project.folder / "scan.json").read_text())["verdict"] == "inconclusive"
+
+
+def run_halt(project: Project, *options: str) -> subprocess.CompletedProcess[str]:
+    """Run `raftchaos halt` in a network namespace of its own, where no peer can answer at the default address."""
+    halt = shlex.join([sys.executable, "-m", "raftchaos.cli.main", "halt", *options])
+    command = ["unshare", "--net", "sh", "-c", f"ip link set lo up && exec {halt}"]
+    return subprocess.run(
+        command, cwd=project.folder, env=project.environment, capture_output=True, text=True, timeout=60, check=False
+    )
+
+
+@pytest.mark.root
+def test_a_halt_ends_a_scan_and_confirms_its_reverts(project: Project) -> None:
+    with hanging_scan(project) as scan:
+        halt = run_halt(project, "--output=json")
+        assert (halt.returncode, json.loads(halt.stdout)) == (0, {"haltedScans": 1}), halt.stderr
+        assert not scan.held_calls & open_calls(scan.service)
+        scan.assert_inconclusive("halted by `raftchaos halt`")
+        scan.assert_nothing_is_left()
+    assert run_halt(project).returncode == 3
+
+
+@pytest.mark.root
+def test_a_frozen_scan_confirms_no_halt_and_ends_when_it_runs_again(project: Project) -> None:
+    with hanging_scan(project) as scan:
+        scan.process.send_signal(signal.SIGSTOP)
+        try:
+            assert run_halt(project).returncode == 6
+        finally:
+            scan.process.send_signal(signal.SIGCONT)
+        scan.assert_inconclusive("halted by `raftchaos halt`")

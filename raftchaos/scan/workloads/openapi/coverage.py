@@ -1,6 +1,7 @@
 """Works out which operations of an OpenAPI document the requests of a scan stand for, whoever has made those."""
 
 from collections.abc import Collection, Iterable, Sequence
+from http import HTTPStatus
 
 from raftchaos.scan.history.classifier import Classifier, is_query
 from raftchaos.scan.history.writes import stored_writes
@@ -64,6 +65,20 @@ def ineffective_writes(knowledge: Knowledge) -> list[str]:
     writers = (profile for profile in knowledge.working_profiles if profile.writes)
     candidates = (profile for profile in writers if not is_query(profile.name.rstrip("/")))
     return [profile.name for profile in candidates if not _has_written(profile, knowledge.classifier)]
+
+
+def ineffective_own_writes(knowledge: Knowledge, requests: Collection[str], steps: Collection[str]) -> list[str]:
+    """Return those of the `ineffective_writes` that the user has named as single requests, or as steps of flows.
+
+    A flow may hold steps that are not meant to store anything, such as a logout or a form that is to be rejected. Its
+    steps therefore count only if none of them has written. A request that is expected to get an error never counts.
+    """
+    ineffective = ineffective_writes(knowledge)
+    profiles = {profile.name: profile for profile in knowledge.working_profiles}
+    writing_steps = (profile for profile in profiles.values() if profile.name in steps and profile.writes)
+    has_step_written = any(_has_written(profile, knowledge.classifier) for profile in writing_steps)
+    names = [name for name in ineffective if name in requests or (name in steps and not has_step_written)]
+    return [name for name in names if (profiles[name].outcome.status or 0) < HTTPStatus.BAD_REQUEST]
 
 
 def _has_written(profile: RequestProfile, classifier: Classifier) -> bool:

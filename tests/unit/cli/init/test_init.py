@@ -116,7 +116,6 @@ def write_project(raftchaos: Callable[..., CliResult]) -> None:
         ("inject latency", None, "no command 'inject'", "raftchaos fault inject latency"),
         ("fault injct latency", None, "no command 'injct'", "raftchaos fault inject latency"),
         ("halt --peer 127.0.0.1:1", None, "no peer responded", "raftchaos fault revert --all"),
-        ("halt --peer 127.0.0.1:1", None, "to end a scan, press Ctrl-C", "raftchaos fault revert --all"),
         ("peer --config chaos/peer.yaml", ("name: ", "nmae: "), "unknown setting", "raftchaos peer --help"),
     ],
 )

@@ -13,7 +13,7 @@ from raftchaos.scan.results.scan_result import Refusal, ScanResult, SkippedReque
 from raftchaos.scan.results.sites import CountedSite, SiteKind
 from raftchaos.scan.results.verdict import Policy, decide
 from raftchaos.scan.wording.summary import build_scan_report
-from raftchaos.scan.workloads.openapi.coverage import ineffective_writes, scanned_operations
+from raftchaos.scan.workloads.openapi.coverage import ineffective_own_writes, ineffective_writes, scanned_operations
 from tests.support.repeated_requests import charge, write
 from tests.support.scan_traces import call, knowledge_of, profile
 
@@ -87,3 +87,25 @@ def test_a_write_that_never_wrote_prevents_a_pass(name: str, calls: list[Call], 
 def test_a_query_need_not_write_if_its_path_ends_with_a_slash() -> None:
     knowledge = knowledge_of(profile("POST /orders/search/", [READ]), profile("POST /orders/", [READ]))
     assert ineffective_writes(knowledge) == ["POST /orders/"]
+
+
+@pytest.mark.parametrize(
+    ("requests", "steps", "expected"),
+    [
+        (["POST /orders", "POST /logout"], [], ["POST /logout"]),
+        ([], ["POST /logout"], ["POST /logout"]),
+        ([], ["POST /orders", "POST /logout"], []),
+        (["POST /invalid"], [], []),
+    ],
+)
+def test_a_named_request_must_write_and_so_must_some_step_of_the_flows(
+    requests: list[str], steps: list[str], expected: list[str]
+) -> None:
+    knowledge = knowledge_of(
+        profile("POST /orders", [NEW_ORDER]),
+        profile("POST /logout", [READ], status=302),
+        profile("POST /invalid", [READ], status=422),
+    )
+    result = ScanResult(ineffective_requests=tuple(ineffective_own_writes(knowledge, requests, steps)))
+    obstacles = decide(result, Policy()).obstacles
+    assert [reason.subject for reason in obstacles if reason.code == Gap.NEVER_WROTE] == expected
