@@ -35,10 +35,12 @@ _CELL_STYLES: Final = {
     CellStatus.COULD_NOT_TELL: "yellow",
     CellStatus.DOES_NOT_APPLY: "dim",
     CellStatus.NOT_RUN: "dim",
+    CellStatus.OUTDATED: "dim",
     CellStatus.GONE: "dim",
 }
 _CHANGE_STYLES: Final = {
     ChangeKind.NEWLY_FAILED: "red",
+    ChangeKind.WEAKER: "red",
     ChangeKind.OTHER_OUTCOME: "none",
     ChangeKind.UNDECIDED: "yellow",
     ChangeKind.NEWLY_PASSED: "green",
@@ -66,7 +68,7 @@ def suite_run_parts(view: SuiteRunView) -> list[RenderableType]:
         failures += _advised(f"{number:3}. ", subject, failure.text, failure.fix, style)
     parts += _section(summary_text.FAILURES_TITLE, failures)
     if view.cells:
-        parts += _table_with_notes(build_table(view.cells))
+        parts += _table_with_notes(build_table(view.cells, is_planned=view.covers_system))
     remarks = [line for remark in summary_text.other_remarks(view) for line in _advised(_GAP, *remark, "bold")]
     return [*parts, *_section(summary_text.REMARKS_TITLE, remarks)]
 
@@ -124,13 +126,16 @@ def table_lines(content: MatrixTable, max_width: int) -> list[Text] | None:
     rows = [[sanitize(text) for text in row] for row in (content.headers, *content.rows)]
     styles = [["bold"] * len(content.headers), *([_style(status) for status in row] for row in content.statuses)]
     subject_width = max(len(row[0]) for row in rows)
-    longest_label = max(len(label) for row in rows for label in row[1:])
+    columns = [set(column) for column in zip(*rows, strict=True)][1:]
+    longest_label = max(len(label) for column in columns for label in column)
     for column_width in range(max(longest_label, _NARROW_COLUMN_WIDTH), _NARROW_COLUMN_WIDTH - 1, -1):
-        lines = _lay_out(rows, styles, subject_width, column_width)
-        if max(map(len, lines)) <= max_width:
-            return lines
+        # Only the distinct labels are measured, because a large matrix takes long to lay out.
+        widths = (max(_wrapped_width(label, column_width) for label in column) for column in columns)
+        table_width = len(_MARGIN) + subject_width + sum(len(_GAP) + width for width in widths)
+        if table_width <= max_width:
+            return _lay_out(rows, styles, subject_width, column_width)
     # Names that do not fit beside the narrowest columns get a line of their own.
-    remaining_width = subject_width - (max(map(len, lines)) - max_width)
+    remaining_width = subject_width - (table_width - max_width)
     if remaining_width < len(content.headers[0]):
         return None
     return _lay_out(rows, styles, remaining_width, _NARROW_COLUMN_WIDTH)
@@ -161,6 +166,10 @@ def _lay_out(
         if is_header:
             lines.append(Text("─" * (sum(widths) + len(_GAP) * (len(widths) - 1))))
     return [Text(_MARGIN) + line for line in lines]
+
+
+def _wrapped_width(label: str, width: int) -> int:
+    return len(label) if len(label) <= width else max(map(len, _wrap(label, width)))
 
 
 def _wrap(label: str, width: int) -> list[str]:

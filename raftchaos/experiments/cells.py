@@ -293,7 +293,9 @@ class MatrixCell(CellJudgment, frozen=True, kw_only=True):
     attempts: int = 0
     """How often a suite run has tried the experiment. The cell shows the last attempt."""
     is_carried_over: bool = False
-    """Whether the result is the cell's standing one from before this run. `ended_ms` gives its age."""
+    """Whether the result is the cell's standing one from before this run."""
+    age_ms: int | None = None
+    """How old the result was at the time for which the matrix is shown."""
     is_outdated: bool = False
     """Whether the result is too old to count, unless it is a failure."""
     is_of_earlier_release: bool = False
@@ -334,6 +336,10 @@ class MatrixCell(CellJudgment, frozen=True, kw_only=True):
         """Whether the experiment has just run, and its verdict or its outcome differs from the earlier one."""
         if self.earlier is None or self.verdict is None or self.is_carried_over:
             return False
+        if self.is_conclusive and self.verdict is self.earlier.verdict is Verdict.FAILED:
+            # Two failures differ only if the service is known to have recovered from just one of them.
+            outcomes = {self.outcome, self.earlier.outcome}
+            return len(outcomes) > 1 and CellOutcome.NOT_RECOVERED in outcomes and CellOutcome.UNKNOWN not in outcomes
         return (self.verdict, self.outcome) != (self.earlier.verdict, self.earlier.outcome)
 
     @property

@@ -121,7 +121,7 @@ def _trend_bar(point: TrendPoint) -> str:
 def _table_blocks(view: SuiteRunView) -> list[Block]:
     if not view.cells:
         return []
-    table = matrix_text.build_table(view.cells)
+    table = matrix_text.build_table(view.cells, is_planned=view.covers_system)
     rows = [
         list(map(_colored, row, statuses, strict=True))
         for row, statuses in zip(table.rows, table.statuses, strict=True)
@@ -142,7 +142,8 @@ def _other_line(other: OtherExperiment) -> Text:
 
 
 def _missing_details(view: SuiteRunView, reports: Sequence[TaskReport]) -> Block:
-    tasks = {cell.task for cell in view.cells} | {other.task for other in view.other_experiments}
+    tasks = {cell.task for cell in view.cells if not cell.is_carried_over}
+    tasks |= {other.task for other in view.other_experiments}
     count = len(tasks - {None, *(report.task.id for report in reports)})
     sentence = f"The details of {count} of the tasks are left out. `raftchaos report TASK` shows any that are kept."
     return model.note(with_code_spans(sentence) if count else "")

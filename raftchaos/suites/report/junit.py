@@ -33,9 +33,10 @@ def run_suites(view: SuiteRunView, reports: Sequence[TaskReport]) -> list[Suite]
     reports_by_task = {report.task.id: report for report in reports}
     other_suites = [_other_suite(other, reports_by_task.get(other.task or "")) for other in view.other_experiments]
     cells_at = Counter(cell.position for cell in view.cells)
+    messages = [_message(cell, is_planned=view.covers_system) for cell in view.cells]
     cases = [
-        _cell_case(cell, reports_by_task.get(cell.task or ""), has_twin=cells_at[cell.position] > 1)
-        for cell in view.cells
+        _cell_case(cell, message, reports_by_task.get(cell.task or ""), has_twin=cells_at[cell.position] > 1)
+        for cell, message in zip(view.cells, messages, strict=True)
     ]
     gap_status = Status.ERROR if view.covers_system else Status.SKIPPED
     cases += [
@@ -62,23 +63,35 @@ def run_suites(view: SuiteRunView, reports: Sequence[TaskReport]) -> list[Suite]
         cases=cases,
         seconds=sum(case.seconds for case in cases),
         started_ms=view.submitted_ms,
-        output_lines=[*summary_lines, *_output_lines(view)],
+        output_lines=[*summary_lines, *_output_lines(view, messages)],
     )
     return [table_suite, *other_suites]
 
 
-def _cell_case(cell: MatrixCell, report: TaskReport | None, *, has_twin: bool) -> Case:
+def _cell_case(cell: MatrixCell, message: str, report: TaskReport | None, *, has_twin: bool) -> Case:
     name = matrix_text.cell_subject(cell.position)
     if has_twin:
         name += f" ({cell.experiment})"
-    status = _STATUSES[cell.status] if cell.error is None else Status.ERROR
-    seconds = 0.0 if report is None else (report.task.ended_ms - report.task.submitted_ms) / 1000
-    return Case(name, cell.position.service, Result(status, _message(cell)), seconds)
+    seconds = 0.0
+    if report is not None and not cell.is_carried_over:
+        seconds = (report.task.ended_ms - report.task.submitted_ms) / 1000
+    return Case(name, cell.position.service, Result(_status(cell), message), seconds)
 
 
-def _message(cell: MatrixCell) -> str:
-    remark = matrix_text.remark_on(cell)
+def _status(cell: MatrixCell) -> Status:
+    """Return the status of a cell's case. Of the results from before the run, only a failure counts."""
+    if cell.is_carried_over and cell.status is CellStatus.FAILED:
+        return Status.FAILURE
+    if cell.error is not None:
+        return Status.ERROR
+    return Status.SKIPPED if cell.is_carried_over else _STATUSES[cell.status]
+
+
+def _message(cell: MatrixCell, *, is_planned: bool) -> str:
+    remark = matrix_text.remark_on(cell, is_planned=is_planned)
     message = describe_outcome(cell) if remark is None else f"{remark.text} {remark.advice}"
+    if cell.is_carried_over:
+        message = f"not tested in this run; {message}"
     if cell.error is not None:
         message += f"; refused: {cell.error}"
     return f"accepted ({cell.acceptance}): {message}" if cell.is_accepted_failure else message
@@ -95,10 +108,11 @@ def _other_suite(other: OtherExperiment, report: TaskReport | None) -> Suite:
     return Suite(name=other.experiment, cases=[Case("verdict", "experiment", result)])
 
 
-def _output_lines(view: SuiteRunView) -> list[str]:
+def _output_lines(view: SuiteRunView, messages: Sequence[str]) -> list[str]:
+    subjects = (matrix_text.cell_subject(cell.position) for cell in view.cells)
     return [
         *filter(None, [summary_text.describe_trend(view.summary.trend)]),
         *map(summary_text.change_line, view.summary.changes),
-        *(f"{matrix_text.cell_subject(cell.position)}: {_message(cell)}" for cell in view.cells),
-        *matrix_text.build_table(view.cells).notes,
+        *(f"{subject}: {message}" for subject, message in zip(subjects, messages, strict=True)),
+        *matrix_text.build_table(view.cells, is_planned=view.covers_system).notes,
     ]

@@ -1,6 +1,7 @@
 """The few words in each cell of the result matrix. A pass and a failure never have the same label."""
 
 import re
+from datetime import UTC, datetime
 from typing import Final
 
 from raftchaos.common.verdict import Verdict
@@ -9,6 +10,9 @@ from raftchaos.experiments.cells import CellOutcome, CellStatus, Harm, MatrixCel
 ACCEPTED_MARK: Final = "~"
 CHANGED_MARK: Final = "*"
 FAILED_MARK: Final = "✗"
+_AGE_UNITS: Final = (("d", 24 * 3600), ("h", 3600), ("min", 60))
+"""The units of an age, each with its length in seconds."""
+_CONTROL_CHARACTER: Final = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _OUTCOME_LABELS: Final = {
     CellOutcome.SURVIVED: "survived",
     CellOutcome.DEGRADED: "recovered",
@@ -34,7 +38,7 @@ _HARM_LABELS: Final = {
 def cell_label(cell: MatrixCell) -> str:
     """Return what happened in a cell, with marks if it has failed or changed."""
     label = describe_outcome(cell)
-    if cell.has_changed:
+    if cell.has_changed or cell.is_newly_weaker:
         label += CHANGED_MARK
     if cell.status is CellStatus.ACCEPTED:
         return f"{ACCEPTED_MARK} {label}"
@@ -43,6 +47,8 @@ def cell_label(cell: MatrixCell) -> str:
 
 def describe_outcome(cell: MatrixCell) -> str:
     """Return the outcome of a cell with what qualifies it, such as "recovered, restarted (65 s), 14 errors"."""
+    if cell.status is CellStatus.OUTDATED:
+        return f"outdated, {describe_age(cell)}"
     label = outcome_words(cell)
     if cell.harm is not None and cell.outcome is CellOutcome.UNKNOWN:
         label += ", recovery unknown"
@@ -56,7 +62,28 @@ def describe_outcome(cell: MatrixCell) -> str:
             label += ", 1 error" if cell.requests.failed == 1 else f", {cell.requests.failed} errors"
         if cell.requests.late:
             label += f", {cell.requests.late} late"
-    return label
+    if cell.is_weaker:
+        label += ", weaker"
+    return f"{label}, {describe_age(cell)}" if cell.is_carried_over else label
+
+
+def describe_age(cell: MatrixCell) -> str:
+    """Return when a cell got its result, such as "3 d ago", and whether its service has had a release since."""
+    if cell.age_ms is not None:
+        seconds = cell.age_ms // 1000
+        age = next(
+            (f"{seconds // length} {unit} ago" for unit, length in _AGE_UNITS if seconds >= length), "just before"
+        )
+    elif cell.ended_ms is not None:
+        age = f"on {datetime.fromtimestamp(cell.ended_ms / 1000, UTC):%Y-%m-%d}"
+    else:
+        age = "earlier"
+    return f"{age}, old release" if cell.is_of_earlier_release else age
+
+
+def on_one_line(text: str) -> str:
+    """Return a text with escapes for its control characters. A process may have any name."""
+    return _CONTROL_CHARACTER.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
 
 def outcome_words(cell: MatrixCell) -> str:

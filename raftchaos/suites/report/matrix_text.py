@@ -6,10 +6,10 @@ from typing import Final, NamedTuple, assert_never
 
 from raftchaos.common.text import format_names
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, CellStatus, FaultKind, MatrixCell
+from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, CellStatus, FaultKind, Harm, MatrixCell
 from raftchaos.reports import fixes
 from raftchaos.suites.report.history_text import status_notes
-from raftchaos.suites.report.labels import CHANGED_MARK, cell_label, outcome_words
+from raftchaos.suites.report.labels import CHANGED_MARK, cell_label, describe_age, on_one_line, outcome_words
 from raftchaos.verdicts.wording.service_sentences import describe_requests
 
 TITLE: Final = "Dependencies against faults"
@@ -39,6 +39,17 @@ _EXPLANATIONS: Final[Mapping[CellFinding | None, str]] = {
     CellFinding.NOT_OBSERVED: "all checks passed, but nothing shows that their requests met the fault",
 }
 """The explanations of the findings that the experiment's own verdict does not mention."""
+_HARM_EXPLANATIONS: Final[Mapping[Harm | None, str]] = {
+    Harm.STAYED_BROKEN: "the service was still unhealthy when the experiment ended",
+    Harm.LOST_WRITES: "confirmed writes were lost, duplicated or reordered",
+    Harm.STUCK_UNDER_FAULT: "the service stayed unhealthy until the fault was reverted",
+    Harm.CRASHED: "a process of the service exited",
+    Harm.RECOVERED_LATE: "the service was healthy again only after the time limit",
+    Harm.OTHER_ROUTES: "requests that do not need the dependency failed or were late",
+    Harm.HUNG: "requests got no response",
+    Harm.OTHER: "the service broke a condition of its experiment",
+}
+"""The explanations of failures whose grounds the cluster no longer has."""
 
 
 class Remark(NamedTuple):
@@ -60,8 +71,12 @@ class MatrixTable(NamedTuple):
     """Sentences that belong below the table."""
 
 
-def build_table(cells: Sequence[MatrixCell]) -> MatrixTable:
-    """Return a row for each dependency and then for the service's own instance, and a column for each event."""
+def build_table(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> MatrixTable:
+    """Return a row for each dependency and then for the service's own instance, and a column for each event.
+
+    Args:
+        is_planned: Whether the cells are planned from a suite's file. Advice then names that file, here and below.
+    """
     subjects = {(cell.position.service, cell.position.dependency) for cell in cells}
     present_events = {event_label(cell.position) for cell in cells}
     events = [event for event in (*EVENT_LABELS.values(), _CUT_OFF_LABEL) if event in present_events]
@@ -76,7 +91,8 @@ def build_table(cells: Sequence[MatrixCell]) -> MatrixTable:
         rows.append([_row_name(service, dependency), *labels])
         statuses.append([None, *map(_most_urgent_status, places)])
     has_gaps = any(NO_EXPERIMENT in row for row in rows)
-    return MatrixTable(["dependency", *events], rows, statuses, _notes(cells, has_gaps=has_gaps))
+    notes = _notes(cells, has_gaps=has_gaps, is_planned=is_planned)
+    return MatrixTable(["dependency", *events], rows, statuses, list(map(on_one_line, notes)))
 
 
 def event_label(position: CellPosition) -> str:
@@ -93,7 +109,7 @@ def _place_label(cells: Sequence[MatrixCell], dependency: str | None, event: str
 
 
 def _row_name(service: str, dependency: str | None) -> str:
-    return f"{service}: {_INSTANCE_LABEL}" if dependency is None else f"{service} → {dependency}"
+    return on_one_line(f"{service}: {_INSTANCE_LABEL}" if dependency is None else f"{service} → {dependency}")
 
 
 def _most_urgent_status(cells: Sequence[MatrixCell]) -> CellStatus | None:
@@ -110,21 +126,26 @@ def _list_cells(cells: Sequence[MatrixCell]) -> str:
     return "; ".join(cell_subject(cell.position) for cell in cells)
 
 
-def _notes(cells: Sequence[MatrixCell], *, has_gaps: bool) -> list[str]:
+def _notes(cells: Sequence[MatrixCell], *, has_gaps: bool, is_planned: bool) -> list[str]:
     notes = ["Only the requests and the work that occurred meanwhile were judged."]
     if any(cell.requests is not None and cell.requests.bad for cell in cells):
         notes[0] += " The counts are of the requests that failed or were late."
-    if any(cell.has_changed for cell in cells):
+    if any(cell.has_changed or cell.is_newly_weaker for cell in cells):
         notes.append(f"A {CHANGED_MARK} marks a cell that has changed.")
-    notes += status_notes(cells)
-    if has_gaps:
+    notes += status_notes(cells, is_planned=is_planned)
+    if has_gaps and is_planned:
+        notes.append(f"A {NO_EXPERIMENT} has no cell: the event is impossible there, or the suite's file excludes it.")
+    elif has_gaps:
         notes.append(
             f"A {NO_EXPERIMENT} was not tested, because it has no experiment. `init` says why it leaves one out."
         )
     if workers := sorted({cell.position.service for cell in cells if cell.has_unchecked_work}):
+        remedy = f"repeat init with --force {fixes.AUDIT_EXAMPLE}"
+        if is_planned:
+            remedy = "give the service an `audit` in the suite's file"
         notes.append(
             f"Not checked: whether {format_names(workers)} lost jobs. Traffic shows only that the work went on. "
-            f"To check it, repeat init with --force {fixes.AUDIT_EXAMPLE}."
+            f"To check it, {remedy}."
         )
     for cell in cells:
         if cell.inapplicable_step is not None:
@@ -139,27 +160,51 @@ def _notes(cells: Sequence[MatrixCell], *, has_gaps: bool) -> list[str]:
     return notes
 
 
-def remarks(cells: Sequence[MatrixCell]) -> list[Remark]:
+def remarks(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> list[Remark]:
     """Return a remark on each cell that calls for action, beginning with the failures."""
     ordered_cells = sorted(cells, key=lambda cell: cell.verdict is not Verdict.FAILED)
-    return [remark for remark in map(remark_on, ordered_cells) if remark is not None]
+    return [remark for cell in ordered_cells if (remark := remark_on(cell, is_planned=is_planned))]
 
 
-def remark_on(cell: MatrixCell) -> Remark | None:
+def remark_on(cell: MatrixCell, *, is_planned: bool = False) -> Remark | None:
     """Return what happened in a cell and what to do, or None if it calls for no action.
 
     The text begins with the outcome. The table may wrap that, but here it shares a line with the cell's subject.
     """
-    advice = _advice(cell)
-    if advice is None:
+    advice = (_advice_for_suite_file(cell) if is_planned else None) or _advice(cell)
+    if advice is None or cell.status is CellStatus.OUTDATED:
         return None
     if cell.position.fault is FaultKind.NEW_ADDRESS and cell.outcome is CellOutcome.NOT_RECOVERED:
         advice += f" {fixes.resolve_again(cell.position.dependency or 'the dependency')}"
-    explanation = _EXPLANATIONS.get(cell.finding, cell.explanation)
-    outcome = outcome_words(cell) if explanation is None else f"{outcome_words(cell)}: {explanation}"
+    explanation = _EXPLANATIONS.get(cell.finding, cell.explanation) or _HARM_EXPLANATIONS.get(cell.harm)
+    outcome = f"{outcome_words(cell)} ({describe_age(cell)})" if cell.is_carried_over else outcome_words(cell)
+    if explanation is not None:
+        outcome += f": {explanation}"
     is_broken = cell.outcome is CellOutcome.NOT_RECOVERED
     sentences = (f"{outcome}.", describe_requests(cell.requests, is_broken=is_broken, are_own=cell.are_own_requests))
     return Remark(cell_subject(cell.position), " ".join(filter(None, sentences)), advice)
+
+
+def _advice_for_suite_file(cell: MatrixCell) -> str | None:
+    """Return the advice for a planned cell, where that for any other would be to change its experiment's file."""
+    service = cell.position.service
+    match cell.finding:
+        case CellFinding.RECOVERED_LATE if cell.advice is None:
+            acceptance = "If this time is acceptable, list the cell under `accepted` in the suite's file."
+            return f"{fixes.recover_sooner()} {acceptance}"
+        case CellFinding.UNHEALTHY_BEFORE if cell.advice is None:
+            return f"Repair or restart {service}. If it is healthy, correct the URLs in the suite's file."
+        case CellFinding.SLOW_BEFORE:
+            return "Repeat the cell when the service is less busy."
+        case CellFinding.NOT_OBSERVED:
+            return f"Add a URL that needs {cell.position.dependency or service} to the `checks` in the suite's file."
+        case CellFinding.NO_OPEN_CONNECTION:
+            return (
+                f"If {service} connects for each call, list the cell under `skip` in the suite's file. "
+                "Otherwise repeat it under load."
+            )
+        case _:
+            return None
 
 
 def _advice(cell: MatrixCell) -> str | None:  # noqa: C901 - one flat case for each finding
@@ -171,7 +216,8 @@ def _advice(cell: MatrixCell) -> str | None:  # noqa: C901 - one flat case for e
             return None
         case CellFinding.STAYED_BROKEN:
             place = f" on {format_names(cell.nodes)}" if cell.nodes else ""
-            return f"Restart {service}{place} now. {fix or fixes.restore_state(dependency)}"
+            restart = f"Restart {service}{place} {'if nobody has since' if cell.is_carried_over else 'now'}."
+            return f"{restart} {fix or fixes.restore_state(dependency)}"
         case CellFinding.STUCK_UNDER_FAULT:
             return fix or fixes.leave_old_connections(dependency)
         case CellFinding.RESTARTED:

@@ -14,17 +14,25 @@ from raftchaos.client.messages.suites import SuiteRunRow
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import CellStatus, Harm, MatrixCell
 from raftchaos.experiments.suites import counts_in_trend
+from raftchaos.suites.report.figures_text import describe_weakening
 from raftchaos.suites.report.history_text import describe_change
 from raftchaos.suites.report.labels import describe_outcome
 from raftchaos.suites.report.matrix_text import remark_on
 
 
-def summarize(run: SuiteRunRow, cells: Sequence[MatrixCell], earlier_runs: Sequence[SuiteRunRow] = ()) -> SuiteSummary:
-    """Return the summary of a run with these cells. `earlier_runs` are those of the same suite, oldest first."""
+def summarize(
+    run: SuiteRunRow, cells: Sequence[MatrixCell], earlier_runs: Sequence[SuiteRunRow] = (), *, is_planned: bool = False
+) -> SuiteSummary:
+    """Return the summary of a run with these cells.
+
+    Args:
+        earlier_runs: Those of the same suite, oldest first.
+        is_planned: Whether the cells are planned from a suite's file, which the advice then names.
+    """
     # A trend of the earlier runs alone would make a run without a result look as good as they were.
     trend_runs = [] if _trend_point(run) is None else [*earlier_runs, run]
     changes = [change for change in map(_change, cells) if change is not None]
-    failures = [failure for failure in map(_failure, cells) if failure is not None]
+    failures = [failure for cell in cells if (failure := _failure(cell, is_planned=is_planned))]
     return SuiteSummary(
         passed_share=None if run.ended_ms is None else run.counts.passed_share,
         trend=tuple(point for point in map(_trend_point, trend_runs) if point is not None),
@@ -38,7 +46,7 @@ def summarize(run: SuiteRunRow, cells: Sequence[MatrixCell], earlier_runs: Seque
 
 def _trend_point(run: SuiteRunRow) -> TrendPoint | None:
     counts = run.counts
-    if run.ended_ms is None or counts.passed_share is None or not counts_in_trend(run.stop_reason):
+    if run.ended_ms is None or counts.passed_share is None or not counts.tested or not counts_in_trend(run.stop_reason):
         return None
     return TrendPoint(
         run=run.id,
@@ -50,6 +58,9 @@ def _trend_point(run: SuiteRunRow) -> TrendPoint | None:
 
 
 def _change(cell: MatrixCell) -> CellChange | None:
+    if cell.is_newly_weaker and cell.figures is not None and cell.weakening is not None:
+        text = f"weaker: {describe_weakening(cell.figures, cell.weakening)}"
+        return CellChange(experiment=cell.experiment, position=cell.position, kind=ChangeKind.WEAKER, text=text)
     if cell.earlier is None or not cell.has_changed:
         return None
     if not cell.is_conclusive:
@@ -62,15 +73,15 @@ def _change(cell: MatrixCell) -> CellChange | None:
     return CellChange(experiment=cell.experiment, position=cell.position, kind=kind, text=text)
 
 
-def _failure(cell: MatrixCell) -> RankedFailure | None:
-    if cell.harm is None or (remark := remark_on(cell)) is None:
+def _failure(cell: MatrixCell, *, is_planned: bool) -> RankedFailure | None:
+    if cell.harm is None or (remark := remark_on(cell, is_planned=is_planned)) is None:
         return None
     return RankedFailure(
         experiment=cell.experiment,
         position=cell.position,
         harm=cell.harm,
         requests=cell.requests,
-        is_new=cell.earlier is not None and cell.earlier.verdict is Verdict.PASSED,
+        is_new=cell.has_changed and cell.earlier is not None and cell.earlier.verdict is Verdict.PASSED,
         is_accepted=cell.status is CellStatus.ACCEPTED,
         text=remark.text,
         fix=remark.advice,

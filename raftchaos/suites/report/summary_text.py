@@ -1,5 +1,6 @@
 """The wording of a suite run's summary, which the command line, the reports and the notifiers share."""
 
+from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
@@ -8,8 +9,10 @@ from raftchaos.client.messages.suites import OtherExperiment, RestartView, Suite
 from raftchaos.common.errors import RevertFailed
 from raftchaos.common.text import format_names
 from raftchaos.common.verdict import EXIT_CODES, Verdict
+from raftchaos.experiments.cells import CellStatus
 from raftchaos.experiments.suites import StopReason, SuiteCounts, SystemPart
 from raftchaos.reports.text import count_of
+from raftchaos.suites.report.labels import on_one_line
 from raftchaos.suites.report.matrix_text import Remark, cell_subject, remarks
 
 CHANGES_TITLE: Final = "What has changed"
@@ -40,7 +43,13 @@ def run_headline(view: SuiteRunView) -> str:
     """Return what a report begins with: a run's progress, the reason why it has tested nothing, or its counts."""
     if view.progress is not None:
         progress = f"The run has not finished: {view.progress.done} of {view.progress.total} experiments are done."
-        results = _list_counts({"passed": view.counts.passed, **_other_results(view.counts)})
+        own = Counter(cell.status for cell in view.cells if not cell.is_carried_over)
+        counts = SuiteCounts(
+            failed=own[CellStatus.FAILED],
+            accepted=own[CellStatus.ACCEPTED],
+            could_not_tell=own[CellStatus.COULD_NOT_TELL],
+        )
+        results = _list_counts({"passed": own[CellStatus.PASSED], **_other_results(counts)})
         return f"{progress} So far, {results}." if results else progress
     if refusal := _leading_refusal(view):
         return f"No cell was tested: {refusal}."
@@ -137,13 +146,16 @@ def describe_gaps(view: SuiteRunView, max_names: int | None = None) -> list[str]
     sentences = []
     if view.untested:
         names = _list_parts(view.untested[:max_names], view.counts.untested)
-        command = "raftchaos init --all" if view.covers_system else "raftchaos init"
-        sentences.append(f"Untested: {names}. To add the experiments, repeat `{command}`.")
+        remedy = "To add the experiments, repeat `raftchaos init`."
+        if view.covers_system:
+            remedy = "`raftchaos init --all` adds them to the suite's file, where `never` and `skip` can exclude them."
+        sentences.append(f"Untested: {names}. {remedy}")
     elif view.counts.untested:
         sentences.append(f"Untested: {view.counts.untested} of the services and links.")
     if view.gone:
         names = _list_parts(view.gone[:max_names], len(view.gone))
-        sentences.append(f"Gone: {names}. If that is intended, delete the experiments.")
+        remedy = "remove them from `services` in the suite's file" if view.covers_system else "delete the experiments"
+        sentences.append(f"Gone: {names}. If that is intended, {remedy}.")
     if view.covers_system and view.has_details and view.progress is None and not view.is_compared:
         sentences.append("The suite was not compared with the running system, so parts of that may be untested.")
     return sentences
@@ -151,7 +163,7 @@ def describe_gaps(view: SuiteRunView, max_names: int | None = None) -> list[str]
 
 def part_name(part: SystemPart) -> str:
     """Return the name of a service, or that of a link as in the table."""
-    return part.service if part.dependency is None else f"{part.service} → {part.dependency}"
+    return on_one_line(part.service if part.dependency is None else f"{part.service} → {part.dependency}")
 
 
 def _list_parts(parts: Sequence[SystemPart], total: int) -> str:
@@ -174,7 +186,7 @@ def failure_subject(failure: RankedFailure) -> str:
 
 def other_remarks(view: SuiteRunView) -> list[Remark]:
     """Return a remark on each cell that calls for action, although it has not failed."""
-    return remarks([cell for cell in view.cells if cell.harm is None])
+    return remarks([cell for cell in view.cells if cell.harm is None], is_planned=view.covers_system)
 
 
 def describe_other(other: OtherExperiment) -> str:

@@ -819,6 +819,14 @@ def test_the_requests_of_all_routes_are_counted_not_only_those_at_an_exit(
     assert judgment.requests == requests
 
 
+def test_the_longest_wait_includes_an_unanswered_request_but_no_long_poll() -> None:
+    poll = page("GET /events", with_calls=0, total_ms=60_000, slowest_ms=30_000)
+    before = activity(page(), poll, CALLS)
+    waiting = activity(page(slowest_ms=900, oldest_pending_ms=4_000), poll, CALLS)
+    assert judge(Sample(before, waiting, before)).longest_wait_ms == 4_000
+    assert judge(Sample(WORKER, WORKER, WORKER)).longest_wait_ms is None
+
+
 @pytest.mark.parametrize("cause", Cause)
 def test_every_finding_has_words_and_fits_into_the_log(cause: Cause) -> None:
     name = "\n" * MAX_NAME_BYTES
