@@ -237,7 +237,7 @@ class SuiteRunner:
         self, state: ClusterState, task_id: str, experiment: ResolvedOrchestration
     ) -> ResolvedOrchestration:
         """Return an experiment with its targets, once those have agreed to run it."""
-        experiment = await look_up_targets(experiment, state, self._now_ms(), self._support.resolve_pods)
+        experiment = await look_up_targets(experiment, state, self._support.resolve_pods)
         await self._support.check_targets(task_id, experiment)
         return experiment
 
