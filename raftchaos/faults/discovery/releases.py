@@ -16,7 +16,7 @@ import time
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
-from typing import Final
+from typing import Final, NamedTuple
 
 from raftchaos.faults.discovery.deadline import map_within
 from raftchaos.faults.discovery.naming import find_entry_point, interpreter_of
@@ -24,7 +24,8 @@ from raftchaos.faults.machine.procfs import ProcessStatus, read_command_line, re
 from raftchaos.faults.results.inventory import LocalService
 
 _DIGEST_BYTES: Final = 6
-_TIMEOUT_SECONDS: Final = 1.5
+_TIMEOUT_SECONDS: Final = 4.0
+"""With the time for `server_names`, this is well within the ten seconds that a node gets beyond its watch."""
 _LAUNCHERS: Final = re.compile(
     r"(ba|da|a|z)?sh|tini|dumb-init|catatonit|sudo|su|runuser|timeout|flock|uv|npm( .*)?|yarn|pnpm|sleep|tee|logger"
 )
@@ -208,31 +209,43 @@ def _installed_packages(root: str, launcher: PurePosixPath) -> Iterator[str]:
     """Yield the names and versions of the packages in the virtual environment of a Python program, if it has one."""
     environment = f"{root}{launcher.parent.parent}"
     if launcher.parent.name == "bin" and os.path.exists(f"{environment}/pyvenv.cfg"):
-        for library in _list_folder(f"{environment}/lib"):
-            entries = _list_folder(f"{library.path}/site-packages")
-            yield from (entry.name for entry in entries if entry.name.endswith(".dist-info"))
+        for library in _list_folder(f"{environment}/lib").folders:
+            packages = _list_folder(f"{environment}/lib/{library}/site-packages").folders
+            yield from (name for name in packages if name.endswith(".dist-info"))
 
 
 def _code_files(top: str, suffixes: tuple[str, ...]) -> Iterator[str]:
     """Yield the relative path and the size of each code file below a folder, level by level and in a fixed order."""
-    folders = deque([top])
+    folders = deque([""])
     for _ in range(_MAX_FOLDERS):
         if not folders:
             return
-        for entry in _list_folder(folders.popleft()):
-            with contextlib.suppress(OSError):  # The entry has been deleted.
-                if entry.is_dir(follow_symlinks=False):
-                    if not _OTHER_FOLDERS.fullmatch(entry.name) or os.path.exists(f"{entry.path}/__init__.py"):
-                        folders.append(entry.path)
-                elif entry.name.endswith(suffixes):
-                    yield f"{entry.path.removeprefix(top)} {entry.stat(follow_symlinks=False).st_size}"
+        folder = folders.popleft()
+        listing = _list_folder(top + folder, suffixes)
+        for name, size in listing.files:
+            yield f"{folder}/{name} {size}"
+        for name in listing.folders:
+            if not _OTHER_FOLDERS.fullmatch(name) or os.path.exists(f"{top}{folder}/{name}/__init__.py"):
+                folders.append(f"{folder}/{name}")
 
 
-def _list_folder(path: str) -> list[os.DirEntry[str]]:
-    """Return the sorted entries of a folder, or none if there are so many that they must be data."""
-    try:
-        with os.scandir(path) as scan:
-            entries = list(itertools.islice(scan, _MAX_FOLDER_ENTRIES + 1))
-    except OSError:
-        return []
-    return sorted(entries, key=lambda entry: entry.name) if len(entries) <= _MAX_FOLDER_ENTRIES else []
+class _Listing(NamedTuple):
+    folders: Sequence[str] = ()
+    files: Sequence[tuple[str, int]] = ()
+    """The names and sizes."""
+
+
+def _list_folder(path: str, suffixes: tuple[str, ...] = ()) -> _Listing:
+    """Return the sorted subfolders and code files of a folder, or nothing if it is so large that it must hold data."""
+    with contextlib.suppress(OSError), contextlib.ExitStack() as cleanup:
+        # With a descriptor, the kernel need not walk the path through /proc again for each file.
+        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+        cleanup.callback(os.close, descriptor)
+        entries = list(itertools.islice(cleanup.enter_context(os.scandir(descriptor)), _MAX_FOLDER_ENTRIES + 1))
+        if len(entries) <= _MAX_FOLDER_ENTRIES:
+            folders = [entry.name for entry in entries if entry.is_dir(follow_symlinks=False)]
+            code = [
+                entry for entry in entries if entry.name.endswith(suffixes) and entry.is_file(follow_symlinks=False)
+            ]
+            return _Listing(sorted(folders), sorted((entry.name, entry.stat().st_size) for entry in code))
+    return _Listing()

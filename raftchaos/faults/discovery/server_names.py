@@ -27,7 +27,7 @@ from raftchaos.faults.netstack.netns import NetNamespace
 from raftchaos.faults.parameters.network_parameters import is_dns_name
 from raftchaos.faults.results.inventory import OWN_SERVICE, NodeInventory, OutboundCall
 
-_TIMEOUT_SECONDS: Final = 1.5
+_TIMEOUT_SECONDS: Final = 2.5
 _THREAD_COUNT: Final = 8
 _MAX_CONFIGURED_HOSTS: Final = 32
 _MAX_LISTED_ADDRESSES: Final = 16

@@ -139,7 +139,7 @@ def test_a_cluster_is_mapped_from_a_peer_and_from_a_workstation(hosts: list[Host
     wait_for(b, "raftchaos status --wait")
 
     service_map = discover(a)
-    assert pairs(service_map) == {("billing", "10.78.0.3:443"), ("reports", "cache"), ("shop", "cache")}
+    assert pairs(service_map) == {("billing", "c.example:443"), ("reports", "cache"), ("shop", "cache")}
     billing, reports, shop = service_map.links
     assert billing.dependency_kind is DependencyKind.EXTERNAL
     assert [str(address) for address in reports.addresses] == ["[fd78::1]:6379"]
