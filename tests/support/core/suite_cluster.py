@@ -20,7 +20,7 @@ from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cell_definition import CellDefinition
-from raftchaos.experiments.cells import CellFinding, CellJudgment, CellOutcome, CellPosition
+from raftchaos.experiments.cells import CellFigures, CellFinding, CellJudgment, CellOutcome, CellPosition
 from raftchaos.experiments.reasons.execution import NoNodeMatched
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import NoResponseInTime
@@ -51,6 +51,7 @@ class Scripted(NamedTuple):
     finding: CellFinding | None = None
     explanation: Explanation = Explanation()
     evaluation: Evaluation = Evaluation()
+    figures: CellFigures | None = None
 
 
 _CONFOUNDED = Explanation.of(
@@ -243,6 +244,7 @@ class SuiteCluster(StateMachineDriver):
             finding=result.finding,
             task=summary.id,
             verdict=result.verdict,
+            figures=result.figures,
         )
         grounds = Grounds(status=summary.status, verdict=summary.verdict, explanation=summary.explanation)
         return JudgedCell(judgment, grounds)

@@ -1,15 +1,18 @@
 """Tests of suites whose cells the leader plans, and of the matrix that outlives their runs."""
 
+from collections import Counter
 from collections.abc import Iterator
 
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.client.messages.suite_summary import ChangeKind
 from raftchaos.cluster.admission import admission
 from raftchaos.cluster.state.suite_runs import Attempt
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.common.errors import Refused
 from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.experiments.cells import CellFigures, CellOutcome
 from raftchaos.experiments.schedules import ScheduleTiming, SuiteSchedule
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import SavedSuite, StopReason, SystemPart
@@ -241,6 +244,39 @@ def test_a_new_release_goes_first_but_daily_releases_starve_nothing(cluster, nig
         assert cluster.started[0] in ("s4-db-slow", "s5-db-slow")
         started += cluster.started
     assert set(started) == {f"{service}-db-slow" for service in SIX_SERVICES}
+
+
+def costing(failed_requests):
+    figures = CellFigures(failed_requests=failed_requests, requests=600, counted_ms=60_000)
+    return results.PASSES._replace(outcome=CellOutcome.DEGRADED, figures=figures)
+
+
+@pytest.mark.parametrize(("repetition", "changes"), [(293, [ChangeKind.WEAKER]), (40, [])])
+def test_a_weaker_cell_is_repeated_within_the_window_before_it_is_reported(cluster, nightly, repetition, changes):
+    cluster.script["s0-db-slow"] = [costing(37), costing(293), costing(repetition)]
+    for _ in range(3):
+        fire(cluster, nightly)
+    view = fire(cluster, nightly)
+    assert cluster.started == 2 * ["s0-db-slow"]
+    assert ([change.kind for change in view.summary.changes], view.counts.weaker) == (changes, len(changes))
+
+
+@pytest.mark.simulation
+@pytest.mark.timeout(900)
+def test_the_nights_of_fifty_services_cover_their_thousand_cells_in_turn(cluster):
+    calls = {
+        f"checkout-service-{number}": [f"store-{(number + each) % 20}" for each in range(4)] for number in range(50)
+    }
+    cluster.service_map = system_of(calls, protocol="http", open_connections=1)
+    cluster.check_all = False
+    suite = planned_suite(calls, windowSeconds=380)
+    started = []
+    while len(started) < 1300:
+        cluster.now_ms += DAY_MS
+        counts = fire(cluster, suite).counts
+        started += cluster.started
+        assert (counts.passed, counts.not_run) == (len(set(started)), 1000 - len(set(started)))
+    assert (counts.passed, max(Counter(started).values())) == (1000, 2)
 
 
 def test_experiments_without_a_cell_take_turns_with_the_others(cluster):

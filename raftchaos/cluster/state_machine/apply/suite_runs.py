@@ -34,7 +34,7 @@ from raftchaos.cluster.state.suite_runs import (
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply import cells
 from raftchaos.cluster.state_machine.apply.access import is_token_valid, may_own_work
-from raftchaos.cluster.state_machine.apply.damage import forget_repaired
+from raftchaos.cluster.state_machine.apply.damage import declare_repaired, forget_repaired
 from raftchaos.cluster.state_machine.apply.tasks import Submitter, cancel_task, existing_task_result, submit_task
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.common import limits
@@ -86,6 +86,9 @@ def submit_suite_run(
     transaction.suite_runs.put(run.id, run)
     for experiment in {experiment.environment: experiment for experiment in suite.experiments}.values():
         forget_repaired(transaction, replace(experiment, repaired_services=command.options.repaired))
+    # A planned cell gets the environment of its service, wherever that runs.
+    for service in command.options.repaired if suite.plan.services else ():
+        declare_repaired(transaction, commands.DeclareRepaired(service))
     return results.ok(suiteRun=run.id)
 
 
