@@ -11,8 +11,8 @@ async def leave_broken(served: ServedPeers, document: Document, service: str) ->
     """Run the task `breaks`, which leaves a service broken."""
     await served.client.submit(document, task_id="breaks")
     driver = TaskDriver(served.log, "breaks")
-    driver.plan("node-3")
-    driver.start("node-3")
-    driver.end("node-3")
+    driver.plan("node-2")
+    driver.start("node-2")
+    driver.end("node-2")
     command = finish_command(served.log.newest_state(), "breaks")
     served.log.append(replace(command, health=ServiceHealth(broken=(service,))))
