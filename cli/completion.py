@@ -8,6 +8,7 @@ from typing import Any, Final
 lazy import asyncio
 
 import click
+lazy from click.shell_completion import CompletionItem
 
 from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
@@ -120,3 +121,9 @@ complete_schedule: Final[Any] = _completer(_schedule_names)
 complete_suite: Final[Any] = _completer(_suite_names)
 complete_suite_run: Final[Any] = _completer(_suite_names_and_run_ids)
 complete_token: Final[Any] = _completer(_token_names)
+
+
+def complete_suite_or_file(context: click.Context, parameter: click.Parameter, incomplete: str) -> list[CompletionItem]:
+    """Offer the saved suites whose names begin with `incomplete` or, if there are none, the files."""
+    names = complete_suite(context, parameter, incomplete)
+    return list(map(CompletionItem, names)) or [CompletionItem(incomplete, type="file")]

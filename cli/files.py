@@ -5,7 +5,8 @@ import itertools
 import os
 import shlex
 import stat
-from collections.abc import Iterable, Sequence
+import sys
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 lazy import difflib
@@ -20,9 +21,11 @@ from raftchaos.common.hints import DidYouMean, Hint, RunCommand
 from raftchaos.common.system.files import read_bytes
 from raftchaos.experiments.files.folder import API_GROUP_MARKER, DOCUMENT_SUFFIXES, SkipReason, read_folder
 lazy from raftchaos.experiments.files.loading import find_weak_probes, load_user_files
+lazy from raftchaos.experiments.suites import SavedSuite
 lazy from raftchaos.experiments.validation.document import top_level_experiments
-lazy from raftchaos.experiments.validation.loader import Document
+lazy from raftchaos.experiments.validation.loader import Document, parse_suite
 lazy from raftchaos.node.config import read_config
+lazy from raftchaos.suites.planning.plan_check import check_settings
 lazy from raftchaos.suites.planning.suite_document import folder_suite
 
 _SKIP_REASONS = {
@@ -115,6 +118,14 @@ def suite_of(files: Sequence[Path], documents: Sequence[Document]) -> dict[str, 
     return folder_suite(folders[0] if len(folders) == 1 else None, documents)
 
 
+def check_suite(document: Mapping[str, Any], documents: Sequence[Document]) -> SavedSuite:
+    """Resolve a result of `suite_of` as a peer would, so that its problems are named before any peer is called."""
+    source = next((each.origin.file for each in documents if each.kind == "ChaosSuite"), "the suite")
+    saved = parse_suite(document, source)
+    check_settings(saved.suite, source)
+    return saved
+
+
 def _read_texts(files: Sequence[Path]) -> list[tuple[str, bytes]]:
     """Return the name and contents of each file.
 
@@ -143,10 +154,18 @@ def _read_folder(folder: Path) -> list[tuple[str, bytes]]:
     """
     contents = read_folder(folder)
     for path, reason in contents.skipped.items():
-        print_note(sanitize(f"warning: skipped {path}, {_SKIP_REASONS[reason]}"))
+        if not _is_standard_output(path):
+            print_note(sanitize(f"warning: skipped {path}, {_SKIP_REASONS[reason]}"))
     if not contents.texts:
         raise UsageError(f"found no experiment in {folder}", hint=_INIT_HINT)
     return [(str(file), text) for file, text in contents.texts.items()]
+
+
+def _is_standard_output(file: Path) -> bool:
+    """Return whether the shell has just created a file for this command's output."""
+    with contextlib.suppress(OSError, ValueError):
+        return os.path.samestat(file.stat(), os.fstat(sys.stdout.fileno()))
+    return False
 
 
 def _read_path(path: Path) -> tuple[str, bytes]:

@@ -61,7 +61,7 @@ COMMAND_SECTIONS: dict[str, dict[str, str]] = {
         "discover": "Show the running services, and which of them calls which.",
         "init": "Write the first experiments for your service.",
         "run": "Run experiments from files.",
-        "suite": "Let the cluster run a folder of experiments on a schedule.",
+        "suite": "Let the cluster test every service on a schedule.",
         "halt": "Revert every fault at once and start nothing more.",
         "resume": "Lift the halt.",
         "repaired": "Declare that a service that was left broken works again.",

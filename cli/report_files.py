@@ -1,11 +1,12 @@
 """Checks and writes the report files that a command was asked for. Both halves use it."""
 
+import contextlib
 import os
 from collections.abc import Sequence
 from pathlib import Path
 
 from raftchaos.cli.views.output import add_peer_option, sanitize
-from raftchaos.common.errors import UsageError
+from raftchaos.common.errors import RaftchaosError, UsageError
 from raftchaos.reports.formats import format_for_path
 lazy from raftchaos.client.messages.suites import SuiteRunView
 lazy from raftchaos.suites.report.formats import render_suite_run
@@ -45,6 +46,14 @@ def write_suite_report(view: SuiteRunView, reports: Sequence[TaskReport], file: 
     report_format = format_for_path(file)
     text = render_suite_run(view, report_format, reports)
     write_report_file(add_peer_option(text) if report_format == "markdown" else text, file)
+
+
+def write_missing_junit(name: str, error: RaftchaosError, files: Sequence[Path]) -> None:
+    """Write an error into each JUnit report, so that a CI server does not pick up the file of an earlier job."""
+    for file in files:
+        if format_for_path(file) == "junit":
+            with contextlib.suppress(UsageError):  # It would hide `error`.
+                write_reports([MissingReport(name, error)], file)
 
 
 def write_report_file(text: str, file: Path) -> None:

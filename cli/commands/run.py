@@ -10,7 +10,15 @@ from typing import Any
 import click
 lazy from rich.console import RenderableType
 
-from raftchaos.cli.files import APPLICATION_OPTION, FILES_ARGUMENT, SET_OPTION, experiments_of, read_documents, suite_of
+from raftchaos.cli.files import (
+    APPLICATION_OPTION,
+    FILES_ARGUMENT,
+    SET_OPTION,
+    check_suite,
+    experiments_of,
+    read_documents,
+    suite_of,
+)
 from raftchaos.cli.options import client_options, duration_seconds
 from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
 from raftchaos.cli.peers.local_peer import ensure_peer
@@ -24,20 +32,21 @@ lazy from raftchaos.cli.tasks.attended_suite import run_attended, submit_suite
 lazy from raftchaos.cli.tasks.hints import collect_corrections, unused_proxy_warnings, warn_about_unused_proxies
 lazy from raftchaos.cli.tasks.runner import owned_tasks
 lazy from raftchaos.cli.tasks.suite_output import present_partial_results, present_results
+lazy from raftchaos.cli.tasks.suite_plans import preview_plan
 lazy from raftchaos.cli.tasks.suite_watcher import SuiteResults
 lazy from raftchaos.cli.tasks.task_reports import add_moved_metrics, failure_cause_parts, report_to_show
 lazy from raftchaos.cli.views.dry_run import preview_parts
 lazy from raftchaos.cli.views.reverts import unconfirmed_parts
-lazy from raftchaos.cli.views.suite import plan_parts, submission_parts
+lazy from raftchaos.cli.views.suite import submission_parts
+lazy from raftchaos.cli.views.suite_plan import summary_parts
 lazy from raftchaos.cli.views.task import task_exit_code, task_parts
 lazy from raftchaos.client.api_client import Client
 lazy from raftchaos.client.messages.schedules import ScheduleView
-lazy from raftchaos.experiments.cells import CellFinding, MatrixCell
+lazy from raftchaos.experiments.cells import CellFinding, CellPosition, MatrixCell
 lazy from raftchaos.experiments.files.submission import cell_positions, scenarios_of, with_repaired
 lazy from raftchaos.experiments.validation.cell import acceptance_in
-lazy from raftchaos.experiments.validation.loader import Document, parse_suite
+lazy from raftchaos.experiments.validation.loader import Document
 lazy from raftchaos.probes.catalog import service
-lazy from raftchaos.suites.planning.estimate import estimate_seconds
 lazy from raftchaos.suites.report.history_text import history_notes
 lazy from raftchaos.suites.report.matrix_text import cell_subject, remarks
 lazy from raftchaos.suites.report.single_cell import single_cell
@@ -74,7 +83,7 @@ _RESUME_HINT = "hint: to keep these results and continue, repeat the command wit
 @click.option(
     "--resume",
     is_flag=True,
-    help="Continue the latest run of a suite: skip the unchanged experiments that passed or failed in it.",
+    help="Continue a suite's latest run, if that is incomplete and less than a day old. Otherwise, test everything.",
 )
 @click.option(
     "--repaired",
@@ -108,8 +117,8 @@ def command(
     implies --wait, and are summarized in one table; the exit code is that of the worst verdict. For those of
     `init --service`, that is the result matrix, which shows dependencies against faults, and marks what has changed
     since the last run. If a service stays broken, its further experiments and those of its callers are skipped. A
-    `suite.yaml` among the files gives such a run its name, its opt-ins and its time window. `raftchaos suite save` also
-    applies its schedule.
+    `suite.yaml` among the files adds the cells of its `services`, and gives the run its name, its exceptions, its
+    opt-ins and its time window. `raftchaos suite save` also applies its schedule.
 
     Without --peer, the files of a project with a `peer.yaml` go to that peer, which is started if necessary.
 
@@ -129,27 +138,36 @@ def command(
     """
     documents = read_documents(files, settings, application=application)
     experiments = experiments_of(documents)
-    _reject_inline_suite(documents)
-    if not experiments:
-        raise UsageError("the files contain no ChaosOrchestration, so there is nothing to run")
+    has_own_cells = any(map(_has_own_cells, documents))
+    if not experiments and not has_own_cells:
+        raise UsageError(
+            "the files contain no ChaosOrchestration and no suite with `services`, so there is nothing to run"
+        )
     scheduled_experiments = [document for document in experiments if document.data["spec"].get("schedule") is not None]
     immediate_experiments = [document for document in experiments if document not in scheduled_experiments]
-    has_table = _has_table(immediate_experiments, documents)
+    has_table = has_own_cells or _has_table(immediate_experiments, documents)
     wait_options = WaitOptions(timeout, keep_running, parallel, reports, resume, repaired)
-    _check_repaired(repaired, experiments)
     _check_table_options(wait_options, has_table=has_table, wait=wait, detach=detach)
     check_reports(reports, len(immediate_experiments), has_table=has_table)
     suite = None
     if has_table:
         suite = suite_of(files, [document for document in documents if document not in scheduled_experiments])
+        check_suite(suite, documents)
     # The peer of the application's project holds the secrets that the application refers to.
-    peers = _choose_peers(peers, files if application is None else [application], experiments, scheduled_experiments)
+    project_files = files if application is None else [application]
+    if not has_own_cells:
+        _check_repaired(repaired, experiments, ())
+        peers = _choose_peers(peers, project_files, experiments, scheduled_experiments)
     name_remote_cluster(peers)
+    if has_own_cells and repaired and suite is not None:
+        cells = call_peer(peers, lambda client: client.plan_suite(suite)).cells
+        _check_repaired(repaired, experiments, [cell.position for cell in cells if cell.position is not None])
     if dry_run:
         return _dry_run(experiments, documents, suite, peers, output)
     if scheduled_experiments:
         experiments = immediate_experiments
-        if not experiments and (wait or reports):
+        runs_now = bool(experiments) or has_own_cells
+        if not runs_now and (wait or reports):
             name = scheduled_experiments[0].name
             raise UsageError(
                 f"{name} has a schedule, so it does not run now, and there is nothing to wait for",
@@ -157,7 +175,7 @@ def command(
             )
         to_save = [with_repaired(experiment, repaired) for experiment in scheduled_experiments]
         schedules = call_peer(peers, lambda client: _save_schedules(client, to_save, documents, may_replace=replace))
-        if not experiments:
+        if not runs_now:
             show(
                 output, {"schedules": schedules}, *(part for schedule in schedules for part in schedule_parts(schedule))
             )
@@ -176,13 +194,12 @@ def command(
     return _run_and_show(experiments, documents, wait_options, peers, output)
 
 
-def _reject_inline_suite(documents: Sequence[Document]) -> None:
-    for document in documents:
-        if document.kind == "ChaosSuite" and document.data["spec"].get("experiments"):
-            raise UsageError(
-                f"the suite in {document.origin.file} contains its experiments, but this command needs them as files",
-                hint=f"save it with `raftchaos suite save FILE`, and then `raftchaos suite start {document.name}`",
-            )
+def _has_own_cells(document: Document) -> bool:
+    """Return whether a document is a suite that has cells without any other file."""
+    if document.kind != "ChaosSuite":
+        return False
+    spec = document.data["spec"]
+    return spec.get("services") is not None or bool(spec.get("experiments") or spec.get("savedExperiments"))
 
 
 def _has_table(experiments: Sequence[Document], documents: Sequence[Document]) -> bool:
@@ -199,7 +216,7 @@ def _detach(suite: Mapping[str, Any], options: WaitOptions, peers: str, output: 
 
 def _run_suite(suite: Mapping[str, Any], options: WaitOptions, peers: str, output: str) -> int:
     """Run a suite, wait for it, show its table, and return the exit code."""
-    results = SuiteResults(needs_reports=bool(options.reports))
+    results = SuiteResults(needs_reports=bool(options.reports), asks_to_resume=options.resume)
     finished_tasks: list[TaskView] = []
 
     async def run_to_end(client: Client) -> None:
@@ -212,16 +229,14 @@ def _run_suite(suite: Mapping[str, Any], options: WaitOptions, peers: str, outpu
         )
     except RaftchaosError, KeyboardInterrupt, SystemExit, OSError:
         present_partial_results(output, results, options.reports)
-        if output == "table" and results.result_ids and not options.resume:
+        if output == "table" and results.own_ids and not options.resume:
             print_note(_RESUME_HINT)
         raise
     view = results.view
     assert view is not None
     assert view.exit_code is not None
-    if options.resume and view.resumed_run is None and view.stop_reason is None:
-        print_note("The cluster knew no earlier run of these experiments, so all of them have run.")
     present_results(peers, output, results, options.reports)
-    if view.stop_reason is not None and results.result_ids and not options.resume:
+    if view.stop_reason is not None and results.own_ids and not options.resume:
         print_note(_RESUME_HINT)
     _print_corrections(correction_hints)
     return view.exit_code
@@ -284,8 +299,9 @@ def _conclude_cell(peers: str, experiment: Document, task: TaskView, task_code: 
     return cell_exit_code(cell, task_code)
 
 
-def _check_repaired(repaired: Sequence[str], experiments: Sequence[Document]) -> None:
-    names = {name for cell in cell_positions(experiments).values() for name in (cell.service, cell.dependency)}
+def _check_repaired(repaired: Sequence[str], experiments: Sequence[Document], planned: Sequence[CellPosition]) -> None:
+    positions = [*cell_positions(experiments).values(), *planned]
+    names = {name for cell in positions for name in (cell.service, cell.dependency)}
     for experiment in experiments:
         probes = experiment.data["spec"].get("steadyState") or ()
         # A probe that names an objective has no type.
@@ -305,13 +321,13 @@ def _check_table_options(options: WaitOptions, *, has_table: bool, wait: bool, d
         )
     if options.resume and not has_table:
         raise UsageError(
-            "--resume continues a suite, which needs several experiments of `raftchaos init --service` or `--all`",
+            "--resume continues a suite, which needs a suite.yaml or several experiments of `raftchaos init --service`",
             hint="name their folder, or leave out --resume",
         )
     if detach and not has_table:
         raise UsageError(
-            "--detach leaves a suite to the cluster, which needs several experiments of `raftchaos init --service` or "
-            "`--all`",
+            "--detach leaves a suite to the cluster, which needs a suite.yaml or several experiments of "
+            "`raftchaos init --service`",
             hint="name their folder, or leave out --detach; a single experiment runs by itself without --wait",
         )
     if detach and (wait or options.reports or options.keep_running or options.timeout is not None):
@@ -347,17 +363,20 @@ def _dry_run(
     output: str,
 ) -> int:
     """Show what the experiments would do. Return the exit code, which is 0 only if all would be accepted."""
-    previews, warnings = call_peer(peers, lambda client: _preview(client, experiments, documents))
+    plan = None if suite is None else call_peer(peers, lambda client: preview_plan(client, suite))
+    included = [each for each in experiments if plan is None or each.name not in plan.excluded_experiments]
+    previews, warnings = call_peer(peers, lambda client: _preview(client, included, documents))
     data: dict[str, object] = {"previews": previews}
     parts = [part for preview in previews for part in preview_parts(preview)]
     parts += [f"[yellow]{escape(warning)}[/]" for warning in warnings]
-    if suite is not None:
-        resolved = parse_suite(suite, "the suite").suite
-        seconds = sum(map(estimate_seconds, resolved.experiments))
-        data["estimatedSeconds"] = seconds
-        parts += ["", *plan_parts(resolved, seconds)]
+    is_accepted = all(preview.accepted for preview in previews)
+    if suite is not None and plan is not None:
+        data |= {"estimatedSeconds": plan.estimated_seconds, "plan": plan}
+        may_restart_services = check_suite(suite, documents).suite.may_restart_services
+        parts += [*([""] if parts else []), *summary_parts(plan, may_restart_services=may_restart_services)]
+        is_accepted = is_accepted and plan.refusal is None
     show(output, data, *parts)
-    return 0 if all(preview.accepted for preview in previews) else Refused.spec.exit_code
+    return 0 if is_accepted else Refused.spec.exit_code
 
 
 async def _save_schedules(

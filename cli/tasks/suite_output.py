@@ -39,7 +39,7 @@ def present_results(
     data = {"tasks": results.result_tasks, "matrix": results.view.cells, "suiteRun": results.view, **(more_data or {})}
     causes = failure_cause_parts(peers, output, _tasks_without_cell(results))
     show(output, data, *heading, *_table_parts(results), *causes, *_unconfirmed_parts(results))
-    reported_ids = [task_id for task_id in results.result_ids if task_id in results.reports]
+    reported_ids = [task_id for task_id in results.own_ids if task_id in results.reports]
     for task_id, moved in fetch_moved_metrics(peers, reported_ids).items():
         results.reports[task_id] = replace(results.reports[task_id], moved_metrics=moved)
     if any(report.moved_metrics for report in results.reports.values()):
@@ -55,7 +55,7 @@ def present_partial_results(output: str, results: SuiteResults, files: Sequence[
             _write_reports(results, [file])
         except RaftchaosError as error:
             print_note(f"there is no report: {error}")
-    if output == "table" and results.result_ids:
+    if output == "table" and results.own_ids:
         with contextlib.suppress(OutputClosedError, RaftchaosError):
             show(output, None, *_table_parts(results))
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -9,6 +10,7 @@ from raftchaos.cli.tasks.hints import warn_about_unused_proxies
 from raftchaos.cli.views.output import print_note, sanitize
 from raftchaos.cli.views.progress import task_display, to_stderr
 from raftchaos.cli.views.suite import describe_progress, describe_resumption
+from raftchaos.common import limits
 from raftchaos.common.errors import Busy, NoQuorum, NotFound, RaftchaosError, Unreachable
 from raftchaos.experiments.suites import SUITE_LEASE_SECONDS, SuiteRunStatus
 lazy from raftchaos.client.api_client import Client
@@ -20,6 +22,9 @@ OUTAGE_ERRORS: Final = (Unreachable, NoQuorum, Busy)
 """The errors of a read while a peer restarts or the cluster elects a leader."""
 _POLL_SECONDS: Final = 0.3
 """The interval at which a run is read between two of its tasks. A task itself is followed through its events."""
+_MAX_POLL_SECONDS: Final = 3.0
+_POLL_PAUSE_FACTOR: Final = 3
+"""The pause after a read lasts at least this many times as long as the read, which is slow for thousands of cells."""
 
 
 class OverdueError(Exception):
@@ -31,6 +36,7 @@ class SuiteResults:
     """What a command has learned about a suite run. The caller owns it, so that it survives an interrupted wait."""
 
     needs_reports: bool
+    asks_to_resume: bool = False
     view: "SuiteRunView | None" = None
     tasks: "dict[str, TaskView]" = field(default_factory=dict)
     """The finished tasks by their IDs, including restarts and attempts that were repeated."""
@@ -46,9 +52,15 @@ class SuiteResults:
         return [task_id for task_id in task_ids if task_id is not None]
 
     @property
+    def own_ids(self) -> list[str]:
+        """Those of `result_ids` that belong to the run, and are not carried over from the standing matrix."""
+        carried_over = set() if self.view is None else {cell.task for cell in self.view.cells if cell.is_carried_over}
+        return [task_id for task_id in self.result_ids if task_id not in carried_over]
+
+    @property
     def result_tasks(self) -> list[TaskView]:
-        """The tasks of `result_ids` that the cluster still had, in the order in which they ended."""
-        tasks = [self.tasks[task_id] for task_id in self.result_ids if task_id in self.tasks]
+        """The tasks of `own_ids` that the cluster still had, in the order in which they ended."""
+        tasks = [self.tasks[task_id] for task_id in self.own_ids if task_id in self.tasks]
         return sorted(tasks, key=lambda task: task.ended_ms)
 
 
@@ -62,6 +74,7 @@ class SuiteWatcher:
         self._report_lock = asyncio.Lock()  # The anomalies of a report keep the peers' analysts busy.
         self._has_begun = False
         self._announcement: tuple[str | None, bool] | None = None
+        self._poll_seconds = _POLL_SECONDS
         results.view = view
 
     @property
@@ -78,7 +91,10 @@ class SuiteWatcher:
 
     async def refresh(self) -> SuiteRunView:
         """Read the run again, and return it."""
+        loop = asyncio.get_running_loop()
+        started_at = loop.time()
         self._results.view = await self._client.suite_run(self.view.id)
+        self._poll_seconds = min(max(_POLL_SECONDS, _POLL_PAUSE_FACTOR * (loop.time() - started_at)), _MAX_POLL_SECONDS)
         return self.view
 
     async def follow(self, task_timeout: float | None = None) -> None:
@@ -106,7 +122,7 @@ class SuiteWatcher:
             async with asyncio.timeout(timeout):
                 await self.refresh()
                 while self.view.progress is not None:
-                    await asyncio.sleep(_POLL_SECONDS)
+                    await asyncio.sleep(self._poll_seconds)
                     await self.refresh()
 
     async def fetch_results(self) -> None:
@@ -115,23 +131,34 @@ class SuiteWatcher:
         restart_ids = [restart.task for restart in self.view.restarts if restart.task is not None]
         # A node may have confirmed a revert since the task was read.
         unconfirmed_ids = [task.id for task in results.tasks.values() if task.unconfirmed_faults]
-        missing_ids = [task_id for task_id in (*results.result_ids, *restart_ids) if task_id not in results.tasks]
+        missing_ids = [task_id for task_id in (*results.own_ids, *restart_ids) if task_id not in results.tasks]
         try:
-            for task_id in (*unconfirmed_ids, *missing_ids):
+            for task_id in (*unconfirmed_ids, *await self._still_kept(missing_ids)):
                 with contextlib.suppress(NotFound):  # The task is no longer in the history.
                     results.tasks[task_id] = await self._client.task(task_id)
             await asyncio.gather(*self._report_fetches.values())
-            for task_id in self._missing_report_ids():
+            for task_id in await self._still_kept(self._lacking_reports(results.result_ids)):
                 await self._fetch_report(task_id)
         except RaftchaosError as error:
             print_note(sanitize(f"note: the details of some tasks are missing: {error}"))
+
+    async def _still_kept(self, task_ids: Sequence[str]) -> Sequence[str]:
+        """Leave out the tasks that the history has dropped, if listing it takes fewer requests than asking for each."""
+        if len(task_ids) <= limits.MAX_FINISHED_TASKS // limits.MAX_PAGE_SIZE:
+            return task_ids
+        page = await self._client.tasks(limit=limits.MAX_PAGE_SIZE)
+        kept_ids = {task.id for task in page.tasks}
+        while page.next:
+            page = await self._client.tasks(limit=limits.MAX_PAGE_SIZE, after=page.next)
+            kept_ids.update(task.id for task in page.tasks)
+        return [task_id for task_id in task_ids if task_id in kept_ids]
 
     def _show_progress(self) -> bool:
         """Print what has changed since the last call, and return whether the run is unfinished."""
         view = self.view
         if not self._has_begun and view.status is not SuiteRunStatus.PENDING:
             self._has_begun = True
-            if view.resumed_run is not None:
+            if view.resumed_run is not None or (self._results.asks_to_resume and view.stop_reason is None):
                 to_stderr(sanitize(describe_resumption(view)))
         if view.progress is None:
             return False
@@ -153,7 +180,7 @@ class SuiteWatcher:
             task_id = self.view.progress.task
             try:
                 if task_id is None or task_id in self._results.tasks or failing_since is not None:
-                    await asyncio.sleep(_POLL_SECONDS)
+                    await asyncio.sleep(self._poll_seconds)
                 else:
                     await self._show_task(task_id)
                 await self.refresh()
@@ -171,9 +198,9 @@ class SuiteWatcher:
         finally:
             proxy_check.cancel()
 
-    def _missing_report_ids(self) -> list[str]:
+    def _lacking_reports(self, task_ids: Sequence[str]) -> list[str]:
         results = self._results
-        return [task_id for task_id in results.result_ids if results.needs_reports and task_id not in results.reports]
+        return [task_id for task_id in task_ids if results.needs_reports and task_id not in results.reports]
 
     def _start_report_fetches(self) -> None:
         """Fetch reports while the run goes on, so that an interrupted command can write them at once."""
@@ -182,8 +209,9 @@ class SuiteWatcher:
             with contextlib.suppress(RaftchaosError):  # `fetch_results` tries again.
                 await self._fetch_report(task_id)
 
-        for task_id in self._missing_report_ids():
-            if task_id not in self._report_fetches:
+        for task_id in self._lacking_reports(self._results.own_ids):
+            # Only the tasks that were followed are certain to be in the history.
+            if task_id in self._results.tasks and task_id not in self._report_fetches:
                 self._report_fetches[task_id] = asyncio.create_task(fetch(task_id))
 
     async def _fetch_report(self, task_id: str) -> None:

@@ -37,6 +37,7 @@ _CELL_STYLES: Final = {
     CellStatus.NOT_RUN: "dim",
     CellStatus.OUTDATED: "dim",
     CellStatus.GONE: "dim",
+    CellStatus.OUTDATED: "dim",
 }
 _CHANGE_STYLES: Final = {
     ChangeKind.NEWLY_FAILED: "red",

@@ -4,13 +4,12 @@ from collections.abc import Sequence
 
 lazy from rich.console import RenderableType
 
-from raftchaos.cli.views.output import colorize, escape, format_duration, format_local, table
+from raftchaos.cli.views.output import colorize, escape, format_age, format_duration, format_local, table
+from raftchaos.common.text import format_names
 from raftchaos.reports.text import count_of
 lazy from raftchaos.cli.views.output import TableContent
 lazy from raftchaos.client.messages.suites import SuiteRunRow, SuiteRunView, SuiteView
-lazy from raftchaos.experiments.suites import ResolvedSuite
-lazy from raftchaos.suites.judging.history import position_of
-lazy from raftchaos.suites.report.matrix_text import event_label
+lazy from raftchaos.suites.report.summary_text import format_share
 
 
 def describe_overlap(task: str) -> str:
@@ -19,7 +18,9 @@ def describe_overlap(task: str) -> str:
 
 
 def describe_resumption(view: SuiteRunView) -> str:
-    """Say how much a run has taken over from the one that it resumes."""
+    """Say how much a run that was asked to resume another has taken over from that."""
+    if view.resumed_run is None:
+        return "There is no incomplete run of the last day to resume, so everything is tested."
     total = len(view.cells) + len(view.other_experiments)
     return f"Resuming the run {view.resumed_run}: {view.kept_count} of {total} experiments keep their result."
 
@@ -62,39 +63,26 @@ def submission_parts(view: SuiteRunView) -> list[str]:
     ]
 
 
-def plan_parts(suite: ResolvedSuite, estimated_seconds: float) -> list[RenderableType]:
-    """Return what gets faults in a run of a suite, and how long that takes."""
-    events_by_link: dict[tuple[str, str | None], list[str]] = {}
-    for experiment in suite.experiments:
-        if (cell := experiment.cell) is not None:
-            position = position_of(cell)
-            event = cell.fault if position is None else event_label(position)
-            events_by_link.setdefault((cell.service, cell.dependency), []).append(event)
-    rows = table("service", "dependency", "events", no_wrap=["service", "dependency"])
-    for (service, dependency), events in events_by_link.items():
-        event_labels = dict.fromkeys(events)
-        rows.add_row(escape(service), escape(dependency or "(one instance)"), escape(", ".join(event_labels)))
-    parts: list[RenderableType] = ["These get faults:", rows] if events_by_link else []
-    if other_names := [experiment.name for experiment in suite.experiments if experiment.cell is None]:
-        parts.append(escape(f"Experiments outside the result matrix: {', '.join(other_names)}"))
-    experiments = count_of(len(suite.experiments), "experiment")
-    parts.append(f"A run of {experiments} takes about {format_duration(estimated_seconds)}, and longer if some fail.")
-    parts += _limit_parts(suite.window_seconds, may_restart_services=suite.may_restart_services)
-    if suite.window_seconds is not None and suite.window_seconds < estimated_seconds:
-        parts.append("[yellow]That is too short for all of them, so each run will leave some for the next.[/]")
-    return parts
-
-
 def suite_parts(suite: SuiteView) -> list[RenderableType]:
     """Return the lines that describe a saved suite, with times in the local time zone."""
-    services = f" on {', '.join(suite.services)}" if suite.services else ""
+    services = f" on {format_names(suite.services)}" if suite.services else ""
     owner = f", saved by {suite.saved_by}" if suite.saved_by else ""
-    contents = f"{count_of(len(suite.experiments), 'experiment')}{services}{owner}"
+    contents = f"{count_of(suite.cell_count, 'cell')}{services}{owner}"
     return [
         f"[bold]{escape(suite.name)}[/]: {escape(contents)}",
         *schedule_parts(suite),
-        *_limit_parts(suite.window_seconds, may_restart_services=suite.may_restart_services),
+        *limit_parts(suite.window_seconds, may_restart_services=suite.may_restart_services),
     ]
+
+
+def saved_parts(suite: SuiteView) -> list[RenderableType]:
+    """Return when a suite that has just been saved takes effect."""
+    parts = schedule_parts(suite)
+    if suite.schedule is not None and suite.schedule.suspended:
+        parts.append("[yellow]Saving does not end a suspension.[/]")
+    if unfinished_ids := [run.id for run in reversed(suite.runs) if run.ended_ms is None]:
+        parts.append(escape(f"From the next fault on, this also holds in the run {', '.join(unfinished_ids)}."))
+    return parts
 
 
 def schedule_parts(suite: SuiteView) -> list[RenderableType]:
@@ -120,25 +108,46 @@ def schedule_parts(suite: SuiteView) -> list[RenderableType]:
     return [line, *skipped_lines]
 
 
-def _limit_parts(window_seconds: float | None, *, may_restart_services: bool) -> list[RenderableType]:
+def limit_parts(window_seconds: float | None, *, may_restart_services: bool) -> list[RenderableType]:
+    """Return the lines on what a run may restart, and when it ends."""
     parts: list[RenderableType] = []
     if may_restart_services:
         parts.append(
             "A service that an experiment leaves broken is restarted, if it is a systemd unit, a container or a pod, "
-            "or has a --restart-command."
+            "or has a restart command."
         )
     if window_seconds is not None:
         parts.append(f"A run ends within {format_duration(window_seconds)}.")
     return parts
 
 
-def suites_table(suites: Sequence[SuiteView]) -> TableContent:
-    """Return a table with the schedule of each saved suite."""
-    rows = table("suite", "experiments", "when", "next", right=["experiments"], no_wrap=["suite", "next"])
+def suites_table(suites: Sequence[SuiteView], now_ms: int) -> TableContent:
+    """Return a table with the standing share, the latest run and the schedule of each saved suite."""
+    unwrapped = ["suite", "passed", "last run", "next"]
+    rows = table("suite", "cells", "passed", "last run", "when", "next", right=["cells", "passed"], no_wrap=unwrapped)
     for suite in suites:
+        counts = suite.counts
+        share = None
+        if counts.applicable:
+            share = f"{counts.passed} of {counts.applicable} ({format_share(counts.passed, counts.applicable)})"
         when = None if suite.schedule is None else f"{suite.schedule.when} ({suite.schedule.time_zone})"
-        rows.add_row(escape(suite.name), str(len(suite.experiments)), escape(when), _format_next_time(suite))
+        rows.add_row(
+            escape(suite.name),
+            str(suite.cell_count),
+            escape(share),
+            _format_last_run(suite, now_ms),
+            escape(when),
+            _format_next_time(suite),
+        )
     return rows
+
+
+def _format_last_run(suite: SuiteView, now_ms: int) -> str:
+    if not suite.runs:
+        return "never"
+    if any(run.ended_ms is None for run in suite.runs):
+        return colorize("running")
+    return f"{format_age(suite.runs[0].ended_ms, now_ms)} ago"
 
 
 def _format_next_time(suite: SuiteView) -> str:

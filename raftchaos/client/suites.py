@@ -162,11 +162,15 @@ class SuiteCalls(ClientBase):
 
     async def suite_runs(self, suite: str | None = None) -> tuple[SuiteRunRow, ...]:
         """Return the kept and the unfinished runs of one suite, saved or not, or of all. The newest is first."""
-        return (await self._get("/suite-runs", SuiteRuns, {"suite": suite or ""}, fresh=True)).runs
+        return (await self.suite_run_list(suite)).runs
+
+    async def suite_run_list(self, suite: str | None = None) -> SuiteRuns:
+        """Return the runs of `suite_runs` together with the cluster's time."""
+        return await self._get_planned("/suite-runs", SuiteRuns, {"suite": suite or ""})
 
     async def suite_run(self, run_id: str, *, strong: bool = False) -> SuiteRunView:
         """Return a suite run with its cells. If `strong` is true, the read is linearizable."""
-        return await self._get(f"/suite-runs/{path_segment(run_id)}", SuiteRunView, strong=strong, fresh=True)
+        return await self._get_planned(f"/suite-runs/{path_segment(run_id)}", SuiteRunView, strong=strong)
 
     async def suite_run_report(self, run_id: str, form: str = "html") -> str:
         """Return the report of a suite run in a format: "html", "markdown", "junit" or "json"."""

@@ -42,9 +42,9 @@ from raftchaos.experiments.schedules import SuiteSchedule
 from raftchaos.experiments.spec.cron import next_due_ms
 from raftchaos.experiments.suites import SavedSuite, SuiteCounts, SystemPart
 from raftchaos.experiments.validation.suite_plan import suite_document
-from raftchaos.suites.planning.planner import environments_of
-from raftchaos.suites.planning.suite_cells import suite_cells
-from raftchaos.suites.report.run_view import run_rows, run_view
+from raftchaos.suites.report.run_view import matrix_view, run_rows, run_view
+from raftchaos.suites.runs.entries import cells_of_suite
+from raftchaos.suites.runs.standing import standing_counts
 
 
 async def suites(context: Context, request: web.Request) -> web.StreamResponse:
@@ -68,7 +68,7 @@ async def document(context: Context, request: web.Request) -> web.StreamResponse
 
 
 async def matrix(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return the latest result of each cell that a saved suite has now."""
+    """Return the latest result of each cell that a suite has now."""
     read = await read_state(context, request)
     view = await compute_view(find_matrix_view, read.state, request.match_info["name"], context.now_ms())
     return json_response(SuiteMatrix(matrix=view, **read.envelope))
@@ -131,7 +131,7 @@ async def runs(context: Context, request: web.Request) -> web.StreamResponse:
     """List the kept and the unfinished runs of suites, newest first."""
     read = await read_state(context, request)
     rows = await compute_view(run_rows, read.state, request.query.get("suite"))
-    return json_response(SuiteRuns(runs=rows, **read.envelope))
+    return json_response(SuiteRuns(runs=rows, now_ms=context.now_ms(), **read.envelope))
 
 
 async def run(context: Context, request: web.Request) -> web.StreamResponse:
@@ -169,9 +169,11 @@ def find_run_view(state: ClusterState, run_id: str, now_ms: int) -> SuiteRunView
 
 
 def find_matrix_view(state: ClusterState, name: str, now_ms: int) -> SuiteRunView | None:
-    """Return the standing matrix of a saved suite, or None if it has not run. Raises `NotFound` for an unknown name."""
-    rows = run_rows(state, find_suite(state, name).name)
-    return find_run_view(state, rows[0].id, now_ms) if rows else None
+    """Return the standing matrix of a suite, or None if it is saved and has not run. Raises `NotFound` otherwise."""
+    view = matrix_view(state, name, now_ms)
+    if view is None:
+        find_suite(state, name)
+    return view
 
 
 def _run_id(body: StartSuiteBody, suite_name: str) -> str:
@@ -248,9 +250,8 @@ def _suites_view(state: ClusterState, now_ms: int) -> Suites:
 
 def _suite_view(state: ClusterState, name: str, now_ms: int) -> SuiteView:
     saved = find_suite(state, name)
-    cells = suite_cells(saved.suite, state.seen_services, environments_of(state.nodes.values()))
+    cells = cells_of_suite(state, saved.suite).values()
     links = dict.fromkeys((cell.definition.service, cell.definition.dependency) for cell in cells if cell.definition)
-    rows = run_rows(state, name)
     return SuiteView(
         name=name,
         description=saved.suite.description,
@@ -258,7 +259,7 @@ def _suite_view(state: ClusterState, name: str, now_ms: int) -> SuiteView:
         cell_count=len(cells),
         services=tuple(sorted({service for service, _ in links})),
         links=tuple(SystemPart(service, dependency) for service, dependency in links),
-        counts=rows[0].counts if rows else SuiteCounts(not_run=len(cells)),
+        counts=standing_counts(state, name, now_ms) or SuiteCounts(),
         schedule=None if saved.schedule is None else _schedule_view(state, saved.schedule),
         window_seconds=saved.suite.window_seconds,
         may_restart_services=saved.suite.may_restart_services,

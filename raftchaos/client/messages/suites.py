@@ -176,6 +176,8 @@ class SuiteRuns(ApiResponse, frozen=True, kw_only=True):
     """The kept and the unfinished suite runs, newest first."""
 
     runs: tuple[SuiteRunRow, ...]
+    now_ms: int
+    """The peer's time, against which the age of a run is measured. A caller's clock may be wrong."""
 
 
 class SuiteScheduleView(ApiObject, frozen=True, kw_only=True):

@@ -160,3 +160,21 @@ def test_a_run_survives_the_loss_of_the_leader_that_it_calls(cluster: Cluster, s
         leader.kill()
         assert verdicts(json.loads(finish(process, 0)[0])) == ["passed", "passed"]
     assert set(injection_counts(cluster).values()) == {1}
+
+
+def test_resuming_a_complete_run_tests_everything_again(cluster: Cluster, shop: Shop, tmp_path: Path) -> None:
+    shop.start(1)
+    peer = cluster["node-1"]
+    folder = tmp_path / "chaos"
+    write(folder, cell_document(shop, "a", seconds=SHORT))
+    write(folder, {"apiVersion": "raftchaos.io/v1", "kind": "ChaosSuite", "metadata": {"name": "weekly"}, "spec": {}})
+    run(peer, "suite", "save", folder)
+    first = run(peer, "suite", "start", "weekly", "--watch")
+    with started(peer, "run", folder, "--resume", "-o", "json") as process:
+        output, errors = finish(process, 0)
+    second = json.loads(output)
+    assert "so everything is tested" in errors
+    assert (verdicts(first), verdicts(second), second["suiteRun"]["resumedRun"]) == (["passed"], ["passed"], None)
+    assert second["matrix"][0]["task"] != first["matrix"][0]["task"]
+    with started(peer, "suite", "list") as process:
+        assert "1 of 1 (100" in finish(process, 0)[0]

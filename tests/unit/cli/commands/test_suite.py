@@ -21,7 +21,7 @@ SUITE = """\
 apiVersion: raftchaos.io/v1
 kind: ChaosSuite
 metadata: {name: weekly}
-spec: {schedule: 0 3 * * MON, windowSeconds: 60, allow: [restartService]}
+spec: {schedule: 0 3 * * MON, windowSeconds: 90, allow: [restartService]}
 """
 
 
@@ -46,29 +46,13 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 async def test_saving_says_what_gets_faults_and_when(served: ServedPeers, ask: AsyncCliRunner, folder: Path) -> None:
     result = await ask("suite", "save", str(folder))
     assert result.code == 0, result.err
-    for words in ("[red]db", "long outage, slow", "0 3 * * MON", "Next: ", "is restarted", "too short for all"):
+    for words in ("[red]db", "long outage, slow", "0 3 * * MON", "Next: ", "is restarted", "A full pass over 2 cells"):
         assert words in result.out
     assert not served.peers[0].state.suite_runs
     assert (await ask("suite", "save", str(folder))).code == 0
     write_cell(folder, "cache", FaultKind.ERRORS)
     assert "--replace" in (await ask("suite", "save", str(folder))).err
     assert len(json.loads((await ask("suite", "save", str(folder), "--replace", "-o", "json")).out)["experiments"]) == 3
-
-
-@pytest.mark.parametrize(
-    ("spec", "has_note"),
-    [
-        ("{schedule: '@weekly'}", True),
-        ("{schedule: {cron: '@weekly', runDespiteWarnings: true}}", False),
-        ("{}", False),
-    ],
-)
-async def test_saving_says_whether_warnings_keep_a_run_from_testing(
-    ask: AsyncCliRunner, folder: Path, spec: str, has_note: bool
-) -> None:
-    (folder / "suite.yaml").write_text(f"{SUITE.partition('spec:')[0]}spec: {spec}")
-    result = await ask("suite", "save", str(folder))
-    assert (result.code, "runDespiteWarnings" in result.out) == (0, has_note)
 
 
 async def test_the_list_of_schedules_points_to_those_of_suites(ask: AsyncCliRunner, folder: Path) -> None:
@@ -96,7 +80,7 @@ async def test_a_saved_suite_is_controlled_by_its_name(served: ServedPeers, ask:
 
 
 async def test_a_dry_run_of_a_table_has_an_estimate(served: ServedPeers, ask: AsyncCliRunner, folder: Path) -> None:
-    assert "A run of 2 experiments takes about" in (await ask("run", str(folder), "--dry-run")).out
+    assert "A full pass over 2 cells takes about" in (await ask("run", str(folder), "--dry-run")).out
     result = json.loads((await ask("run", str(folder), "--dry-run", "-o", "json")).out)
     assert (len(result["previews"]), result["estimatedSeconds"] > 20) == (2, True)
     assert not served.peers[0].state.suite_runs
@@ -109,7 +93,7 @@ async def test_a_detached_run_has_the_settings_of_its_suite_file(
     state = served.peers[0].state
     (run,) = state.suite_runs.values()
     assert f"raftchaos suite watch {run.id}" in result.out
-    assert (run.name, run.suite.window_seconds, run.suite.may_restart_services) == ("weekly", 60, True)
+    assert (run.name, run.suite.window_seconds, run.suite.may_restart_services) == ("weekly", 90, True)
     assert (run.options.is_attended, run.options.resume, run.options.repaired) == (False, True, ("shop",))
     assert not state.suites
 
