@@ -166,6 +166,31 @@ def test_a_name_means_what_it_means_to_the_service(a: Host, b: Host, port: int, 
     shop.wait_until_calls(succeeds)
 
 
+def test_a_name_is_looked_up_from_the_network_of_the_service(a: Host, b: Host) -> None:
+    """As with Docker, the name server is on the loopback of a network namespace."""
+    serve_names(a, b, FIRST)
+    Program(b, "store", "serve :: 7007")
+    a.run(
+        "ip netns add box && mkdir -p /etc/netns/box && echo nameserver 127.0.0.11 > /etc/netns/box/resolv.conf",
+        "ip link add box type veth peer wire netns box && ip address add 10.79.0.1/24 dev box && ip link set box up",
+        "ip -n box address add 10.79.0.2/24 dev wire && ip -n box link set wire up && ip -n box link set lo up",
+        "ip -n box route add default via 10.79.0.1 && echo 1 > /proc/sys/net/ipv4/ip_forward",
+    )
+    b.run("ip route add 10.79.0.0/24 via 10.78.0.1")
+    addresses = [NAME_SERVER, SECOND]
+    names = f"{sys.executable} -S {name_server.__file__} 127.0.0.11 {','.join(addresses)} 5"
+    a.run(f'ip netns exec box {names} & PROGRAMS="$PROGRAMS $!"')
+    shop = Program(a, "shop", "call db.test 7007", uid=2001, launcher="ip netns exec box env DB_HOST=db.test")
+    shop.wait_until_calls(succeeds)
+
+    link = link_of(a, "shop")
+    assert (link.dependency, [address.host for address in link.addresses]) == ("db.test:7007", sorted(addresses))
+    with outage(a, link.dependency):
+        shop.wait_until_calls(fails)
+        assert all(map(fails, shop.next_durations()))
+    shop.wait_until_calls(succeeds)
+
+
 def test_a_release_outlasts_a_restart_but_not_a_deployment(a: Host) -> None:
     def start_and_read_release() -> str | None:
         shop = Program(a, "shop", "serve :: 7006", uid=2001)

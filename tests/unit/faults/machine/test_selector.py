@@ -161,7 +161,7 @@ class FakeEngineHandler(http.server.BaseHTTPRequestHandler):
 @pytest.fixture
 def engine(data_dir: Path) -> Iterator[str]:
     """The socket path of a container engine with one container."""
-    container_list = [{"Id": CONTAINER_ID, "Names": ["/web"], "State": "running"}]
+    container_list = [{"Id": CONTAINER_ID, "Names": ["/web"], "State": "running", "ImageID": "sha256:abc"}]
     handler = type("One", (FakeEngineHandler,), {"answer": json.dumps(container_list).encode()})
     socket_path = str(data_dir / "engine.sock")
     with socketserver.UnixStreamServer(socket_path, handler) as server:
@@ -170,6 +170,15 @@ def engine(data_dir: Path) -> Iterator[str]:
         yield socket_path
         server.shutdown()
         thread.join()
+
+
+def test_the_image_of_a_container_is_read_from_any_engine_that_answers(
+    engine: str, data_dir: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    dead_socket = str(data_dir / "dead.sock")
+    socketserver.UnixStreamServer(dead_socket, FakeEngineHandler).server_close()
+    monkeypatch.setattr(containers, "ENGINE_SOCKETS", (dead_socket, engine))
+    assert containers.read_image_ids() == {CONTAINER_ID: "abc"}
 
 
 def test_a_container_name_is_resolved_through_the_engine(engine: str, monkeypatch: pytest.MonkeyPatch) -> None:
