@@ -9,8 +9,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from raftchaos.client.messages.suite_proposal import LeftOutEvent, SuiteProposal
-from raftchaos.experiments.suites import SystemPart
+from raftchaos.client.messages.suite_plans import LeftOutEvent, SuitePlanView, SuiteProposal
+from raftchaos.experiments.suite_plan import ServiceSettings
 from raftchaos.experiments.validation.loader import parse_suite
 from raftchaos.faults.discovery.connection_use import MIN_IDLE_SECONDS
 from raftchaos.faults.discovery.watch import MAX_CALLS
@@ -312,13 +312,17 @@ def test_the_api_proposes_the_suite_that_init_writes_and_pages_reach_a_new_link(
     proposal = msgspec.json.decode((host.folder / "proposal.json").read_text(), type=SuiteProposal)
     assert LeftOutEvent("shop", "rates", "failoverWithoutConnections") in proposal.left_out_events
     proposed = parse_suite(proposal.suite, "proposal").suite
-    assert proposed.known == (SystemPart("shop"), SystemPart("shop", "rates"))
+    assert proposed.plan.services == (ServiceSettings("shop", dependencies=("rates",)),)
+
+    def planned_cells() -> list[str]:
+        host.run("raftchaos suite plan chaos -o json > plan.json")
+        plan = msgspec.json.decode((host.folder / "plan.json").read_text(), type=SuitePlanView)
+        return [cell.experiment for cell in plan.cells]
 
     host.run("raftchaos init --all --url shop=http://127.0.0.1:8080/ --seconds 3 < /dev/null")
-    files = sorted((host.folder / "chaos/shop/experiments").iterdir())
-    assert [file.stem.partition("-")[2] for file in files] == [experiment.name for experiment in proposed.experiments]
+    assert planned_cells() == [cell.experiment for cell in proposal.cells]
     host.run("touch /run/released", "raftchaos init --all < /dev/null", "raftchaos validate chaos")
-    assert "application.yaml" in (host.folder / "chaos/shop/experiments/1-shop-database-slow.yaml").read_text()
+    assert "http://127.0.0.1:8080" in host.run("raftchaos suite plan chaos shop database slow")
 
 
 @pytest.mark.release
