@@ -73,17 +73,29 @@ def _leading_refusal(view: SuiteRunView) -> str | None:
 
 
 def headline(counts: SuiteCounts) -> str:
-    """Return the sentences with the share of a finished run's cells that passed, and the numbers of the others."""
+    """Return the sentences with the share of a suite's cells that passed, and the numbers of the others."""
+    uncounted = _list_counts(
+        {
+            "not run": counts.not_run,
+            "outdated": counts.outdated,
+            "did not apply": counts.not_applicable,
+            "gone": counts.gone,
+        }
+    )
     if not counts.applicable:
-        return "No cell applies."
-    if not counts.tested:
-        return "No cell was tested."
+        if not (counts.not_run or counts.outdated):
+            return "No cell applies."
+        return f"No cell has a result that counts: {uncounted}." if counts.tested else "No cell was tested."
     share = format_share(counts.passed, counts.applicable)
     sentences = [f"{counts.passed} of {count_of(counts.applicable, 'applicable cell')} passed ({share})."]
-    if others := _list_counts({**_other_results(counts), "did not run": counts.not_run}):
+    if others := _list_counts({**_other_results(counts), "became weaker": counts.weaker}):
         sentences.append(f"{others}.")
-    if uncounted := _list_counts({"did not apply": counts.not_applicable, "gone": counts.gone}):
+    if uncounted:
         sentences.append(f"Not counted: {uncounted}.")
+    if not counts.tested:
+        return " ".join(("No cell was tested. By the earlier results,", *sentences))
+    if counts.refreshed is not None and counts.refreshed < counts.applicable + counts.not_applicable:
+        sentences.append(f"This run tested {count_of(counts.refreshed, 'cell')}, and the other results are older.")
     return " ".join(sentences)
 
 

@@ -72,7 +72,7 @@ def test_each_line_of_a_label_has_the_color_of_its_cell() -> None:
 def test_a_log_has_the_summary_above_the_table_and_each_fix_on_one_line(capsys: pytest.CaptureFixture[str]) -> None:
     render(*suite_run_parts(WEEKLY_RUN))
     summary, _ = capsys.readouterr().out.split(" dependency  ")
-    for expected in ("17 of 25", "74\xa0% → 68\xa0%", "Untested: api → minio", "short outage (new): crashed"):
+    for expected in ("17 of 24", "74\xa0% → 70\xa0%", "Untested: api → minio", "short outage (new): crashed"):
         assert expected in summary
     assert all(f"To do: {failure.fix}\n" in summary for failure in WEEKLY_RUN.summary.failures)
 

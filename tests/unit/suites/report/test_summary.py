@@ -29,12 +29,18 @@ def junit_cases(view: SuiteRunView) -> dict[str, str]:
     return {case.attrib["name"]: next((child.tag for child in case), "passed") for case in root.iter("testcase")}
 
 
-def test_the_share_leaves_out_only_what_is_gone_or_does_not_apply() -> None:
-    assert SUMMARY.passed_share == 17 / 25
+def test_the_share_counts_only_the_cells_that_apply_and_have_a_current_result() -> None:
+    assert SUMMARY.passed_share == 17 / 24
     assert summary_text.headline(WEEKLY_RUN.counts) == (
-        "17 of 25 applicable cells passed (68\xa0%). 5 failed, 1 failed as accepted, 1 inconclusive, 1 did not run. "
-        "Not counted: 1 did not apply, 2 gone."
+        "17 of 24 applicable cells passed (70\xa0%). 5 failed, 1 failed as accepted, 1 inconclusive. "
+        "Not counted: 1 not run, 1 did not apply, 2 gone."
     )
+    assert summary_text.headline(SuiteCounts(passed=9, outdated=3, weaker=1, refreshed=2)) == (
+        "9 of 9 applicable cells passed (100\xa0%). 1 became weaker. Not counted: 3 outdated. "
+        "This run tested 2 cells, and the other results are older."
+    )
+    assert summary_text.headline(SuiteCounts(passed=9, refreshed=0)).startswith("No cell was tested. By the earlier")
+    assert summary_text.headline(SuiteCounts(outdated=9, refreshed=0)) == "No cell was tested."
     assert "(99\xa0%)" in summary_text.headline(SuiteCounts(passed=299, failed=1))
 
 
@@ -115,7 +121,7 @@ def test_junit_is_green_only_if_the_run_has_passed(fields: dict[str, Any], statu
 def test_the_summary_stands_above_the_table(form: str) -> None:
     document = render_suite_run(WEEKLY_RUN, form)
     expected = (
-        "17 of 25",
+        "17 of 24",
         "74\xa0%",
         "What has changed",
         "Untested: api → minio",
@@ -149,7 +155,7 @@ def test_a_real_run_has_a_report_at_every_stage(form: str) -> None:
     cluster.begin(suite, "second")
     assert render_suite_run(cluster.view("second"), form)
     view = cluster.wait("second")
-    assert [point.passed_share for point in view.summary.trend] == [1, 0]
+    assert [point.passed_share for point in view.summary.trend] == [1, 1 / 3]  # The blocked cell keeps its pass.
     assert [failure.harm for failure in view.summary.failures] == [Harm.STAYED_BROKEN, Harm.OTHER]
     assert "Restart shop" in render_suite_run(view, form)
     assert render_suite_run(cluster.view("first"), form)
@@ -172,7 +178,7 @@ def cluster() -> SuiteCluster:
 def test_an_unfinished_run_leads_with_its_progress_and_an_interrupted_one_is_no_fall(cluster: SuiteCluster) -> None:
     cluster.begin(suite_of(SLOW, DOWN))
     assert summary_text.run_headline(cluster.view()) == "The run has not finished: 0 of 2 experiments are done."
-    cluster.advance_until(lambda: cluster.view().counts.passed)
+    cluster.advance_until(lambda: cluster.view().counts.refreshed)
     view = cluster.view()
     assert summary_text.run_headline(view).endswith("1 of 2 experiments are done. So far, 1 passed.")
     assert (view.summary.passed_share, view.summary.trend) == (None, ())
@@ -180,11 +186,11 @@ def test_an_unfinished_run_leads_with_its_progress_and_an_interrupted_one_is_no_
     assert cluster.wait().summary.trend == ()
 
 
-def test_a_run_that_tested_nothing_gives_the_reason_once_and_has_no_share(cluster: SuiteCluster) -> None:
+def test_a_run_that_tested_nothing_gives_the_reason_once_and_adds_nothing_to_the_trend(cluster: SuiteCluster) -> None:
     cluster.lookup_errors |= {name: [Refused(WARNING)] * 2 for name in (SLOW, DOWN)}
     view = cluster.complete(suite_of(SLOW, DOWN), "refused")
     assert summary_text.run_headline(view) == f"No cell was tested: {WARNING}"
-    assert (view.summary.passed_share, view.summary.trend, view.exit_code) == (None, (), 5)
+    assert (view.summary.passed_share, view.summary.trend, view.exit_code) == (1, (), 5)
     for form in ("html", "markdown"):
         document = render_suite_run(view, form)
         assert (document.count("web2 has a warning"), "\xa0%" in document) == (1, False)
@@ -196,7 +202,7 @@ def test_a_run_that_tested_nothing_gives_the_reason_once_and_has_no_share(cluste
 def test_cells_that_were_refused_for_one_reason_share_a_note() -> None:
     refused = [cell(name, CellOutcome.NOT_TESTED, None, error=WARNING) for name in (SLOW, DOWN)]
     view = view_of([*refused, recovered("a-b-slow")])
-    assert summary_text.run_headline(view).startswith("1 of 3 applicable cells passed")
+    assert summary_text.run_headline(view) == "1 of 1 applicable cell passed (100\xa0%). Not counted: 2 not run."
     (note,) = summary_text.run_notes(view)
     assert SLOW in note
     assert note.endswith(f"{DOWN} did not run: {WARNING}")
