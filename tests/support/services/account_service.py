@@ -3,7 +3,7 @@
     python account_service.py PORT DEPENDENCY_PORT
 
 `/account` waits for the dependency without a timeout, and responds with 401 if it fails. `/health` uses no dependency.
-`/profile` is sound: it has a timeout, and responds with 503.
+`/profile` is sound: it has a timeout, and responds with 503. A POST to it only reads too.
 """
 
 from __future__ import annotations
@@ -51,6 +51,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
         self.wfile.write(body)
+
+    def do_POST(self) -> None:
+        if self.path == "/profile":
+            self.do_GET()
+        else:
+            self.send_error(501)
 
 
 class Server(http.server.ThreadingHTTPServer):

@@ -124,6 +124,15 @@ def test_a_named_request_that_fails_without_faults_keeps_the_scan_from_passing(p
     assert report["result"]["stoppedBy"] == "request_fails"
 
 
+@pytest.mark.parametrize("option", ["--url=POST {}/profile", "--flow=curl --fail --silent --request POST {}/profile"])
+def test_a_write_that_never_wrote_is_untested_until_it_is_accepted(project: Project, option: str) -> None:
+    options = ["--check=wrong_status", option.format(project.origin)]
+    report = project.scan(*options, "--", *project.service, code=4)
+    assert report["result"]["ineffectiveRequests"] == ["POST /profile"]
+    assert any("wrote nothing" in sentence for sentence in report["notTested"])
+    project.scan(*options, "--accepted=accepted.yaml", "--update-accepted", "--", *project.service, code=0)
+
+
 def test_a_dry_run_in_which_no_request_works_has_no_verdict(project: Project) -> None:
     urls = ["--url", f"127.0.0.1:{project.port}/account", "--url", "POST /account"]
     refusing_service = project.service_command(free_port())
