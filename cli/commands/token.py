@@ -179,7 +179,7 @@ def revoke(token: str, peers: str, output: str) -> None:
         return revoked_id, [view for view in listed if view.owns and (view.id == revoked_id or view.name == token)]
 
     revoked, owners = call_peer(peers, request)
-    notes = [f"Suspended: {_list_work(owner)}. `raftchaos status` says how to resume." for owner in owners]
+    notes = [f"It owned {_list_work(owner)}. `raftchaos status` shows what is suspended." for owner in owners]
     show(output, {"revoked": revoked}, f"revoked {escape(revoked)}", *notes)
 
 

@@ -247,7 +247,7 @@ _SUITES: Final = Row(
     (
         bars(
             "Cells that passed",
-            "What share of the applicable cells passed in each suite's latest run?",
+            "What share of each suite's cells with a current result has passed?",
             Query(f"max by (job, suite) ({_SHARE})", "{{suite}}", instant=True),
             unit="percentunit",
             maximum=1,

@@ -53,8 +53,10 @@ def has_tested_something(run: SuiteRun) -> bool:
     """Return whether a run has itself got a conclusive result, for a cell or for another experiment."""
     if run.entries or run.outcome is None:
         return any(map(_has_new_conclusion, run.entries))
-    counts = run.outcome.counts  # An old run has lost its entries.
-    return counts.passed + counts.failed + counts.accepted > 0 or run.outcome.exit_code in _CONCLUSIVE_EXIT_CODES
+    # The run has attempted no planned cell, or is old and has lost its entries.
+    counts = run.outcome.counts
+    has_cells = any((counts.applicable, counts.not_applicable, counts.not_run, counts.gone, counts.outdated))
+    return counts.tested > 0 if has_cells else run.outcome.exit_code in _CONCLUSIVE_EXIT_CODES
 
 
 def _has_new_conclusion(entry: SuiteEntry) -> bool:

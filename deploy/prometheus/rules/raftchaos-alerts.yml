@@ -169,6 +169,14 @@ groups:
         annotations:
           summary: "{{ $labels.caller }} has begun to fail the experiment {{ $labels.experiment }}."
           runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaoscellbegantofail
+      - alert: RaftchaosCellWeaker
+        expr: >-
+          time() - max by (job, experiment, caller, dependency, event, target_environment)
+          (max_over_time(raftchaos_cell_weaker_since_timestamp_seconds[5m])) < 8 * 86400
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.caller }} has become weaker in the experiment {{ $labels.experiment }}."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaoscellweaker
       - alert: RaftchaosServiceLeftBroken
         # This alert and the next two take the leader's word, since a voter that is cut off has an old state. Without
         # a leader they take any voter's. `for` gives a suite the time to restart the service.

@@ -554,6 +554,21 @@ tests:
     alert_rule_test:
       - {eval_time: 5m, alertname: RaftchaosCellBeganToFail, exp_alerts: []}
 
+  - name: a cell becomes weaker and recovers, and another became weaker nine days ago
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_cell_weaker_since_timestamp_seconds{job="j", instance="a", experiment="e", caller="shop"}', values: "0x5 stale"}
+      - {series: 'raftchaos_cell_weaker_since_timestamp_seconds{job="j", instance="a", experiment="old"}', values: "-777600x15"}
+    alert_rule_test:
+      - eval_time: 3m
+        alertname: RaftchaosCellWeaker
+        exp_alerts:
+          - exp_labels: {severity: warning, job: j, experiment: e, caller: shop}
+            exp_annotations:
+              summary: "shop has become weaker in the experiment e."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaoscellweaker
+      - {eval_time: 12m, alertname: RaftchaosCellWeaker, exp_alerts: []}
+
   - name: a service stays broken through an election, and is then repaired
     interval: 1m
     input_series:

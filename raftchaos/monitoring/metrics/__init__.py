@@ -10,6 +10,6 @@ fixed or limited in number, so the number of series stays bounded.
 - `source` defines the interface through which `exposition` reads from the peer.
 - `counts` holds the counters and histograms that the peer's components update between scrapes.
 - `peer_series`, `task_series`, `fault_series`, `analytics_series` and `insight_series` compute the families' values.
-  So does `problem_series`, for the alerts about suites.
+  So do `matrix_series` and `problem_series`, for the suites.
 - `families` builds prometheus_client's objects from the catalog and those values.
 """

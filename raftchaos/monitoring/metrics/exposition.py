@@ -14,6 +14,7 @@ from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.families import Family, render
 from raftchaos.monitoring.metrics.fault_series import fault_families, traffic_families
 from raftchaos.monitoring.metrics.insight_series import insight_families, objective_families
+from raftchaos.monitoring.metrics.matrix_series import MatrixSeries
 from raftchaos.monitoring.metrics.peer_series import (
     coordination_families,
     process_families,
@@ -22,12 +23,7 @@ from raftchaos.monitoring.metrics.peer_series import (
 )
 from raftchaos.monitoring.metrics.problem_series import problem_families
 from raftchaos.monitoring.metrics.source import MetricsSource
-from raftchaos.monitoring.metrics.task_series import (
-    TaskSeries,
-    failing_cells_family,
-    suite_shares_family,
-    task_counter_families,
-)
+from raftchaos.monitoring.metrics.task_series import TaskSeries, task_counter_families
 
 _REPLICATED_COUNTERS: Final = frozenset({"raftchaos_task_completed_total", "raftchaos_notifications_dropped_total"})
 """The counters that are read from the replicated state, and have no series until a new process has caught up with it.
@@ -44,6 +40,7 @@ class MetricsExporter:
         self._clock = clock
         self._counts = counts
         self._tasks = TaskSeries()
+        self._matrix = MatrixSeries()
         self._has_caught_up = False
         self._rendered: dict[str, tuple[Family, bytes]] = {}
         """The latest form of each family and its text, by name. Few families change between two scrapes."""
@@ -64,8 +61,6 @@ class MetricsExporter:
             *coordination_families(source, counts, self._clock.boot()),
             *raft_families(source, counts),
             *task_counter_families(counts),
-            failing_cells_family(source.state, is_leader=source.status().role == "leader"),
-            suite_shares_family(source.state, is_leader=source.status().role == "leader"),
             *fault_families(source, counts),
             *traffic_families(source.traffic),
             *analytics_families(report, source.health_score(), counts, source.dropped_analyst_messages),
@@ -80,9 +75,10 @@ class MetricsExporter:
         problems = partial(
             problem_families, source.state, now_ms, is_leader=role == "leader", is_voter=role != "observer"
         )
+        matrix = partial(self._matrix.families, source.state, now_ms, is_leader=role == "leader")
         self._has_caught_up = self._has_caught_up or source.health().ready
         unknown_names = frozenset() if self._has_caught_up else _REPLICATED_COUNTERS
-        return partial(self._render, copied_families, [insights, problems], source.state, now_ms, unknown_names)
+        return partial(self._render, copied_families, [insights, problems, matrix], source.state, now_ms, unknown_names)
 
     def _render(
         self,

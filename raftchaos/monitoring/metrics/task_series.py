@@ -19,7 +19,6 @@ from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.common import limits
 from raftchaos.experiments.statuses import TaskStatus
-from raftchaos.experiments.suites import counts_in_trend
 from raftchaos.monitoring.metrics.catalog.metric import OTHER
 from raftchaos.monitoring.metrics.catalog.orchestration import MODES, RESULTS, STEP_STATUSES, TASK_STATUSES
 from raftchaos.monitoring.metrics.counts import PeerCounters
@@ -85,36 +84,6 @@ def task_counter_families(counts: PeerCounters) -> Iterator[Family]:
         "raftchaos_step_duration_seconds", {(result,): buckets for result, buckets in counts.step_durations.items()}
     )
     yield unlabeled("raftchaos_failed_steps_total", counts.failed_steps)
-
-
-def failing_cells_family(state: ClusterState, *, is_leader: bool) -> Family:
-    """Return a series for each cell that fails and is not accepted.
-
-    Only the leader has any, because cells and peers both grow with the system, and copies would multiply them.
-    """
-    since_by_labels: dict[tuple[str, ...], float] = {}
-    for cell in state.cells.values() if is_leader else ():
-        definition = cell.definition
-        since_ms = cell.history.failing_since_ms
-        if since_ms is not None and definition.acceptance is None:
-            dependency = definition.dependency or ""
-            labels = (cell.experiment, definition.service, dependency, definition.fault, cell.environment)
-            # Cells that differ only in their namespace share a series, which has the later time.
-            since_by_labels[labels] = max(since_by_labels.get(labels, 0.0), since_ms / 1000)
-    return family("raftchaos_cell_failing_since_timestamp_seconds", sorted(since_by_labels.items()))
-
-
-def suite_shares_family(state: ClusterState, *, is_leader: bool) -> Family:
-    """Return the share of each suite's latest uninterrupted run. As with cells, only the leader has any.
-
-    A run that has tested nothing ends the series, since the share before it would look like a present success.
-    """
-    shares = {}
-    for run in state.finished_suite_runs.values() if is_leader else ():
-        if run.outcome is not None and counts_in_trend(run.stop_reason):
-            shares[run.name] = run.outcome.counts.passed_share
-    known_shares = {suite: share for suite, share in shares.items() if share is not None}
-    return by_label("raftchaos_suite_passed_ratio", known_shares)
 
 
 def _decode_stats(data: bytes) -> _FinishedTaskStats:

@@ -124,7 +124,8 @@ class Notifier:
 
 def _has_ended_well(notice: Notice) -> bool:
     if notice.suite_run is not None:
-        return notice.suite_run.outcome.exit_code == EXIT_CODES[Verdict.PASSED]
+        outcome = notice.suite_run.outcome
+        return outcome.exit_code == EXIT_CODES[Verdict.PASSED] and not outcome.counts.weaker
     return notice.verdict in (Verdict.PASSED, Verdict.OBSERVED) and notice.unconfirmed_nodes is None
 
 

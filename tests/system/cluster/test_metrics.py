@@ -58,7 +58,13 @@ UNCHANGED: Final = {
 EMPTY: Final = {
     "raftchaos_cell_failing_since_timestamp_seconds",
     "raftchaos_schedule_skipping",
+    "raftchaos_cell_weaker_since_timestamp_seconds",
+    "raftchaos_service_broken",
+    "raftchaos_suite_cells",
+    "raftchaos_suite_last_tested_timestamp_seconds",
+    "raftchaos_suite_overdue",
     "raftchaos_suite_passed_ratio",
+    "raftchaos_suite_tested_nothing",
     "raftchaos_objective_series",
     "raftchaos_objective_status",
     *(metric.name for metric in SERIES_METRICS),

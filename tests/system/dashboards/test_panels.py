@@ -38,6 +38,10 @@ UNCHANGED = {
     "raftchaos_notifications_dropped_total": "a receiver that fails does so once",
     "raftchaos_audit_lines_lost_total": "the disk takes every line",
     "raftchaos_schedule_skipping": "no schedule skips two runs in a row",
+    "raftchaos_suite_overdue": "no suite has a schedule",
+    "raftchaos_suite_tested_nothing": "each suite run tests a cell",
+    "raftchaos_service_broken": "each service recovers",
+    "raftchaos_cell_weaker_since_timestamp_seconds": "no cell's figures become worse",
 }
 """The metrics that do not change in this scenario, each with the reason."""
 

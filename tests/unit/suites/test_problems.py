@@ -3,16 +3,25 @@
 import json
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.cluster.state.problems import NothingTested, OverdueCause, OverdueSuite, Problem
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
 from raftchaos.common.errors import Refused
 from raftchaos.experiments.schedules import Freeze
+from raftchaos.experiments.suites import SuiteCounts, SuiteOutcome
 from raftchaos.leader.problem_announcer import next_announcement
 from raftchaos.monitoring.metrics.problem_series import problem_families
 from raftchaos.monitoring.notifiers.payloads import webhook_body
-from raftchaos.suites.problems import START_GRACE_MS, STUCK_AFTER_MS, UNSAVED_RUN_MS, find_problems, last_tested_ms
+from raftchaos.suites.problems import (
+    START_GRACE_MS,
+    STUCK_AFTER_MS,
+    UNSAVED_RUN_MS,
+    find_problems,
+    has_tested_something,
+    last_tested_ms,
+)
 from tests.support.core.owned_work import CELL, TOKEN_MS, WEEK_MS, fire_suite, save_work
 from tests.support.core.suite_cluster import FAILS, UNHEALTHY, SuiteCluster, cell_experiment, suite_of
 
@@ -133,6 +142,13 @@ def test_a_scheduled_run_that_tests_nothing_is_a_problem_until_one_tests_somethi
     assert last_tested_ms(cluster.state, "weekly") == tested_ms
     run_when_due(cluster)
     assert problems(cluster) == []
+
+
+def test_a_run_without_entries_has_not_tested_the_standing_results(cluster: SuiteCluster) -> None:
+    run_id = run_when_due(cluster)
+    run = replace(cluster.state.finished_suite_runs[run_id], entries=())
+    assert has_tested_something(run)
+    assert not has_tested_something(replace(run, outcome=SuiteOutcome(SuiteCounts(passed=5, refreshed=0), 0)))
 
 
 def test_the_empty_run_of_a_suite_that_is_not_saved_counts_for_a_day() -> None:

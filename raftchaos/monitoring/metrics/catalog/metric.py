@@ -41,7 +41,7 @@ class DynamicLabel(Enum):
     SERIES_PROXY = "its proxy, if any"
     SERIES_OBJECTIVE = "its objective in PromQL, if any"
     SERIES_ALERT = "`true` if the objective asks for alerts on anomalies, else `false`"
-    CELLS = "names of the experiments whose cells fail"
+    CELLS = "names of the experiments whose cells fail or are weaker"
     CELL_SERVICE = "its service"
     CELL_DEPENDENCY = "its dependency, if any"
     CELL_FAULT = "its column in the result matrix"

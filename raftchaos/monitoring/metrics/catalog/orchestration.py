@@ -8,9 +8,19 @@ from typing import Final
 from raftchaos.cluster.admission.estimate import StepStatus
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.statuses import CoordinationMode, TaskStatus
-from raftchaos.monitoring.metrics.catalog.metric import OTHER, DynamicLabel, Metric
+from raftchaos.monitoring.metrics.catalog.metric import OTHER, DynamicLabel, LabelValues, Metric
 
 TASK_STATUSES: Final = tuple(str(status) for status in TaskStatus)
+CELL_COUNTS: Final = ("passed", "failed", "accepted", "could_not_tell", "not_applicable", "not_run", "gone", "outdated")
+"""The fields of `SuiteCounts` that add up to all cells."""
+_CELL_LABELS: Final[dict[str, LabelValues]] = {
+    "experiment": DynamicLabel.CELLS,
+    "caller": DynamicLabel.CELL_SERVICE,
+    "dependency": DynamicLabel.CELL_DEPENDENCY,
+    "event": DynamicLabel.CELL_FAULT,
+    "target_environment": DynamicLabel.CELL_ENVIRONMENT,
+}
+"""Scrapers often attach the labels `service` and `environment` to a target, so these have other names."""
 MODES: Final = tuple(str(mode) for mode in CoordinationMode)
 RESULTS: Final = (
     *(str(verdict) for verdict in Verdict),
@@ -128,23 +138,37 @@ METRICS: Final = (
         name="raftchaos_cell_failing_since_timestamp_seconds",
         type="gauge",
         unit="seconds",
-        description="When a cell of the result matrix began to fail, unless that is accepted; exported only by "
+        description="When a cell of the result matrix began to fail, unless accepted or excluded; exported only by "
         "the leader",
-        # Scrapers often attach the labels `service` and `environment` to a target, so these have other names.
-        labels={
-            "experiment": DynamicLabel.CELLS,
-            "caller": DynamicLabel.CELL_SERVICE,
-            "dependency": DynamicLabel.CELL_DEPENDENCY,
-            "event": DynamicLabel.CELL_FAULT,
-            "target_environment": DynamicLabel.CELL_ENVIRONMENT,
-        },
+        labels=_CELL_LABELS,
+    ),
+    Metric(
+        name="raftchaos_cell_weaker_since_timestamp_seconds",
+        type="gauge",
+        unit="seconds",
+        description="When a repetition confirmed that a cell's figures are worse; exported only by the leader",
+        labels=_CELL_LABELS,
+    ),
+    Metric(
+        name="raftchaos_suite_cells",
+        type="gauge",
+        unit="cells",
+        description="Cells of a suite by their standing result; exported only by the leader",
+        labels={"suite": DynamicLabel.SUITES, "result": CELL_COUNTS},
+    ),
+    Metric(
+        name="raftchaos_suite_last_tested_timestamp_seconds",
+        type="gauge",
+        unit="seconds",
+        description="When a suite's latest run with a conclusive result ended; exported only by the leader",
+        labels={"suite": DynamicLabel.SUITES},
     ),
     Metric(
         name="raftchaos_suite_passed_ratio",
         type="gauge",
         unit="0 to 1",
-        description="Share of the applicable cells that passed in a suite's latest run that nothing has interrupted; "
-        "absent if that run tested no cell, and exported only by the leader",
+        description="Share of a suite's cells with a current result that passed; absent if there are none, "
+        "and exported only by the leader",
         labels={"suite": DynamicLabel.SUITES},
     ),
     Metric(

@@ -46,7 +46,7 @@ async def test_an_expired_token_is_listed_with_its_suite_which_its_revocation_su
         served.log.append(c.SaveSuite(SavedSuite(suite_of(CELL), schedule)))
     listing = words((await ask("token", "list")).out)
     assert "has expired and opens nothing. Until it is revoked, it still owns the suite weekly." in listing
-    assert "Suspended: the suite weekly." in words((await ask("token", "revoke", "ann")).out)
+    assert "It owned the suite weekly." in words((await ask("token", "revoke", "ann")).out)
     status = words((await ask("status")).out)
     assert "suspended suites weekly" in status
     assert "The suite weekly is suspended, because the token of ann was revoked." in status

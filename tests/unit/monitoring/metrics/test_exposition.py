@@ -16,18 +16,13 @@ from raftchaos.analytics.results.views import Crossing, Insight, InsightStatus, 
 from raftchaos.client.messages.cluster import StateDifference
 from raftchaos.client.messages.faults import ActiveFault
 from raftchaos.cluster.leases.node_lease import NodeLease
-from raftchaos.cluster.state.cells import CellHistory, CellResult, StoredCell
 from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
 from raftchaos.cluster.state_machine import commands
-from raftchaos.cluster.state_machine.commands import CancelSuiteRun
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.counters.interface import Meter
-from raftchaos.common.errors import Refused
 from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunId
-from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.schedules import Firing, Freeze, Schedule, ScheduleTiming
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.measurements.operations import Operation
@@ -39,14 +34,9 @@ from raftchaos.monitoring.metrics.counts import PeerCounters
 from raftchaos.monitoring.metrics.exposition import MetricsExporter
 from raftchaos.monitoring.metrics.families import Family, render
 from raftchaos.monitoring.metrics.problem_series import problem_families
-from raftchaos.monitoring.metrics.task_series import (
-    failing_cells_family,
-    suite_shares_family,
-)
 from raftchaos.monitoring.peer_health import DriftReport, PeerHealth
 from tests.support.analytics.analyzed_series import DAY, FILLING, NOW, SERIES, analyze
 from tests.support.core.state_machine_driver import finish_command, orchestration, step
-from tests.support.core.suite_cluster import FAILS, NOT_APPLICABLE, SuiteCluster, suite_of
 from tests.support.fakes.fake_metrics_source import NOW_MS, TERM, FakeMetricsSource, FixedClock, large_cluster_source
 
 Key = tuple[str, tuple[tuple[str, str], ...]]
@@ -296,40 +286,6 @@ def test_the_leader_reports_a_schedule_that_keeps_skipping_unless_a_user_has_ask
     assert [sample.labels["schedule"] for sample in samples] == ["twice", "without-history"]
     *_, skipping = problem_families(state, 20, is_leader=False, is_voter=True)
     assert rendered_samples(skipping) == []
-
-
-def test_only_the_leader_reports_a_failing_cell_and_only_until_it_is_accepted() -> None:
-    failure = CellResult("t", 120_000, Verdict.FAILED, "didNotRecover")
-    history = CellHistory().after(failure, is_conclusive=True)
-    failing = StoredCell("shop-db-down", "", "", CellDefinition("shop", "db", "down"), "t", history)
-    accepted = replace(failing, experiment="accepted", definition=CellDefinition("shop", "db", "slow", "known"))
-    passing = replace(failing, experiment="passing", history=CellHistory())
-    state = ClusterState(cells={cell.key: cell for cell in (failing, accepted, passing)})
-    (sample,) = rendered_samples(failing_cells_family(state, is_leader=True))
-    assert (sample.labels["experiment"], sample.labels["caller"], sample.value) == ("shop-db-down", "shop", 120)
-    assert rendered_samples(failing_cells_family(state, is_leader=False)) == []
-
-
-def test_the_leader_reports_the_share_of_a_suites_latest_run_that_was_not_interrupted() -> None:
-    cluster = SuiteCluster()
-    suite = suite_of("shop-db-slow", "shop-db-down", "shop-db-failover")
-    cluster.complete(suite, "first")
-    cluster.script |= {"shop-db-down": [FAILS], "shop-db-failover": [NOT_APPLICABLE]}
-    cluster.complete(suite, "second")
-    cluster.begin(suite, "third")
-    cluster.must(CancelSuiteRun("third", "", False))
-    cluster.wait("third")
-    (sample,) = rendered_samples(suite_shares_family(cluster.state, is_leader=True))
-    assert (sample.labels, sample.value) == ({"suite": "weekly"}, 0.5)
-    assert rendered_samples(suite_shares_family(cluster.state, is_leader=False)) == []
-
-
-def test_a_suite_has_no_share_after_a_run_that_tested_nothing() -> None:
-    cluster = SuiteCluster()
-    cluster.complete(suite_of("shop-db-slow"), "first")
-    cluster.lookup_errors["shop-db-slow"] = [Refused("n1 has a warning")] * 2
-    cluster.complete(suite_of("shop-db-slow"), "second")
-    assert rendered_samples(suite_shares_family(cluster.state, is_leader=True)) == []
 
 
 def test_a_peer_reports_only_whether_its_own_state_differs(source: FakeMetricsSource, metrics: MetricsExporter) -> None:
