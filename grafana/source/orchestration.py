@@ -265,6 +265,27 @@ _SUITES: Final = Row(
             ),
             _TREND_DAYS,
         ),
+        bars(
+            "Cells by result",
+            "How many cells have passed or failed, and how many have no current result?",
+            Query(
+                f"max by (job, suite, result) ({selector('raftchaos_suite_cells')}) > 0",
+                "{{suite}}: {{result}}",
+                instant=True,
+            ),
+            width=12,
+        ),
+        bars(
+            "Time since the last test",
+            "How long ago did each suite last test something?",
+            Query(
+                f"time() - max by (job, suite) ({selector('raftchaos_suite_last_tested_timestamp_seconds')})",
+                "{{suite}}",
+                instant=True,
+            ),
+            unit="s",
+            width=12,
+        ),
     ),
 )
 

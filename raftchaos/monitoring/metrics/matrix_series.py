@@ -87,7 +87,7 @@ class MatrixSeries:
 
 
 def _are_same_objects(first: Sequence[object], second: Sequence[object]) -> bool:
-    return len(first) == len(second) and all(map(operator.is_, first, second))
+    return len(first) == len(second) and all(map(operator.is_, first, second, strict=True))
 
 
 def _since_samples(times_ms: Sequence[tuple[StoredCell, int | None]]) -> list[Sample]:

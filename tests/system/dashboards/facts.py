@@ -131,6 +131,8 @@ ORCHESTRATION: Final[dict[str, Fact]] = {
         data.of("B", task=record.tasks["twice"]).peak == 1 and data.of("A", task=record.tasks["twice"]).peak == 2
     ),
     "Cells that passed": lambda data, record: data.names("suite") == {"weekly"} and data.last == 0,
+    "Cells by result": lambda data, record: data.names("result") == {"failed"} and data.last == 1,
+    "Time since the last test": lambda data, record: data.names("suite") == {"weekly"} and data.last >= 0,
     "Trend of the cells that passed": lambda data, record: len(data.series) == 1 and set(data.values) == {0},
     "Steps by status": lambda data, record: data.of(status="failed").peak == 1,
     "Failed steps": lambda data, record: data.peak >= 1,

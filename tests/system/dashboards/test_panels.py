@@ -54,6 +54,8 @@ EMPTY_AT_FIRST = {
     "Duration of tasks": _ENDED,
     "Cells that passed": _ENDED,
     "Trend of the cells that passed": _ENDED,
+    "Cells by result": _ENDED,
+    "Time since the last test": _ENDED,
     "Time to revert": "no fault has ended",
     "Time to detect": "an anomaly is found after a minute or two",
 }

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.state.notices import EndedSuiteRun, Notice
 from raftchaos.cluster.state.open_warnings import EndCause, Urgency, WordedWarning
+from raftchaos.cluster.state.problems import Announcement, BrokenService
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.common.schema.values import MAX_BODY_CHARS
@@ -226,6 +227,23 @@ async def test_only_a_suite_run_that_has_passed_is_no_failure(tmp_path: Path) ->
             await Notifier(settings, SystemClock(), CLUSTER, run_probe).send(suite_notice(exit_code))
     sent = [(body["suiteRun"]["exitCode"], body["revertUnconfirmed"]) for body in receiver.bodies]
     assert sent == [(1, False), (4, False), (6, True)]
+
+
+async def test_a_receiver_of_failures_hears_of_a_weaker_cell_and_of_a_problem(tmp_path: Path) -> None:
+    weaker_run = EndedSuiteRun(WEEKLY_RUN.id, "weekly", None, SuiteOutcome(replace(WEEKLY_RUN.counts, weaker=1), 0))
+    broken = BrokenService(name="shop", since_ms=0, environment="staging", task="t", experiment="shop-db-down")
+    problem = replace(VERDICT, kind="problem", verdict="", reason="", announcement=Announcement((broken,)))
+    async with NotificationReceiver() as receiver:
+        settings = NotifierSettings("pager", WEBHOOK, receiver.url, secret_file(tmp_path, KEY), only_failures=True)
+        for notice in (replace(suite_notice(0), suite_run=weaker_run), problem):
+            await Notifier(settings, SystemClock(), CLUSTER, run_probe).send(notice)
+    run_body, problem_body = receiver.bodies
+    assert run_body["suiteRun"]["counts"]["weaker"] == 1
+    assert problem_body["problems"][0]["kind"] == "brokenService"
+    assert problem_body["text"] == (
+        "The task t has left shop in staging broken, at 1970-01-01 00:00 UTC. "
+        "Restart it, and run `raftchaos repaired shop`."
+    )
 
 
 def warning_notice(kind: str, warning: WordedWarning, end_cause: EndCause | None = None) -> Notice:
