@@ -122,9 +122,10 @@ def test_a_dependency_that_stays_down_is_the_broken_service() -> None:
     assert matrix_text.remarks([cell])[0].advice.startswith("Check now that db is running")
 
 
-def test_an_accepted_failure_is_shown_and_does_not_fail_the_run() -> None:
+def test_an_accepted_failure_is_shown_and_fails_the_run_only_while_its_service_is_broken() -> None:
     report = broken_report("api-db-down")
-    assert (exit_code_of(report), exit_code_of(report, "known")) == (1, 0)
+    assert (exit_code_of(report), exit_code_of(report, "known")) == (1, 1)
+    assert cell_exit_code(cell_of(report, "known"), 1, is_repaired=True) == 0
     cell = cell_of(report, acceptance_in({ACCEPTED_ANNOTATION: "see\nticket 7"}))
     assert labels.cell_label(cell).startswith("~ ")
     assert "is accepted: see ticket 7" in " ".join(matrix_text.build_table([cell]).notes)
