@@ -1,6 +1,7 @@
 """Handlers for suites and their runs."""
 
 import secrets
+from typing import Final, NamedTuple
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -45,6 +46,20 @@ from raftchaos.experiments.validation.suite_plan import suite_document
 from raftchaos.suites.report.run_view import matrix_view, run_rows, run_view
 from raftchaos.suites.runs.entries import cells_of_suite
 from raftchaos.suites.runs.standing import standing_counts
+
+_LISTING_MAX_AGE_MS: Final = 60_000
+"""Only the age of a result, which is limited in days, can change a listing while the state stays the same."""
+
+
+class _Listing(NamedTuple):
+    """The list of suites in one state. Consoles poll it, and counting ten full matrices takes half a second."""
+
+    state: ClusterState
+    computed_ms: int
+    suites: Suites
+
+
+_latest_listing: _Listing | None = None
 
 
 async def suites(context: Context, request: web.Request) -> web.StreamResponse:
@@ -245,7 +260,13 @@ def _document_view(saved: SavedSuite) -> SuiteDocument:
 
 
 def _suites_view(state: ClusterState, now_ms: int) -> Suites:
-    return Suites(suites=tuple(_suite_view(state, name, now_ms) for name in sorted(state.suites)))
+    global _latest_listing
+    listing = _latest_listing
+    if listing is None or listing.state is not state or abs(now_ms - listing.computed_ms) > _LISTING_MAX_AGE_MS:
+        views = tuple(_suite_view(state, name, now_ms) for name in sorted(state.suites))
+        listing = _Listing(state, now_ms, Suites(suites=views))
+        _latest_listing = listing
+    return listing.suites
 
 
 def _suite_view(state: ClusterState, name: str, now_ms: int) -> SuiteView:
