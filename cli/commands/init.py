@@ -112,11 +112,6 @@ _CONFIG_FILE_NAME: Final = "peer.yaml"
 _MAX_OUTAGE_SECONDS: Final = 3600
 _SERVICE_OPTIONS: Final = (*SERVICE_RULES, "peer")
 """The options that apply only with --service or --all."""
-_ONE_SERVICE_OPTIONS: Final = (
-    *(APPLICATION_RULES.keys() - {"url"}),
-    *("service", "restart-command", "dns-name", "steady-state", "http", "password-stdin"),
-)
-"""The options that do not apply to --all."""
 _SCAN_OPTIONS: Final = (*SCAN_RULES, "docker-host")
 _PEER_HEADER: Final = """\
 # This peer runs your scans and experiments. `raftchaos scan`, `exec` and `run` start it in the background if necessary.
@@ -185,7 +180,7 @@ class _CommandWithProgram(RememberingCommand):
     help="A request, as for `scan`. Repeatable; further ones may be paths.",
 )
 @click.option("--service", "service_name", metavar="NAME", help="A running service, as `raftchaos discover` names it.")
-@click.option("--all", "all_services", is_flag=True, help="All running services but system programs, in DIR/NAME.")
+@click.option("--all", "all_services", is_flag=True, help="All running services but system programs.")
 @click.option(
     "--steady-state",
     "objectives",
@@ -311,14 +306,14 @@ def command(
     with errors, has outages and fails over, while raftchaos watches the service's responses, processes and work. URLs
     and objectives are optional. `init` itself then injects nothing.
 
-    With --all, it does so for every service and link that is new, and writes DIR/suite.yaml. The values of --url,
-    --optional and --audit then begin with SERVICE=.
+    With --all, it writes DIR/suite.yaml, from which the cluster plans those experiments for every service. Repeating it
+    only adds what is new. All options go into that file, and the value of one for a service begins with SERVICE=.
 
     With --compose, or the COMMAND that starts the service, `init` scans it, and saves one experiment per dependency.
     `raftchaos scan` then repeats the scan. In a terminal, `init` asks for what the options do not say.
 
     Settings of earlier runs still apply, until you name them in --forget. The options that begin with --allow are
-    consents, and apply only once.
+    consents, and apply only once, unless they are in a suite.
 
     The requests and the login go to DIR/application.yaml. Passwords, tokens and cookies go to the peer's secrets.
     The credentials for --openapi are not stored: each scan takes them from the environment or a prompt.
@@ -339,7 +334,7 @@ def command(
     """
     typed = typed_options()
     if service_name is None and not all_services:
-        _reject_options(_SERVICE_OPTIONS, "applies only with --service NAME")
+        _reject_options(_SERVICE_OPTIONS, "applies only with --service NAME or --all")
         if program:
             typed[COMMAND_KEY] = program
         scan, application = _recall_scan(folder, typed, force=force)
@@ -351,8 +346,8 @@ def command(
         raise UsageError("--service and --all test what is already running", hint="leave out the command")
     _reject_options(_SCAN_OPTIONS, "applies only to a scan, and --service and --all run none")
     if all_services:
-        _reject_options(_ONE_SERVICE_OPTIONS, "applies only to one service, as in `init DIR/NAME --service NAME`")
-        init_all(folder, typed, peers=peers, output=output, force=force)
+        _reject_options(["service"], "applies only without --all")
+        init_all(folder, typed, password_stdin=password_stdin, peers=peers, output=output)
     else:
         name = str(service_name)
         init_service(folder, name, typed, password_stdin=password_stdin, peers=peers, output=output, force=force)

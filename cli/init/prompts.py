@@ -10,6 +10,7 @@ import click
 from raftchaos.cli.passwords import read_password
 from raftchaos.cli.views.output import sanitize
 from raftchaos.common.errors import UsageError
+from raftchaos.common.text import join_names
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.login import FormCredentials
 from raftchaos.onboarding.service import parse_service_location
@@ -73,7 +74,7 @@ def prompt_page() -> Service:
 
 def prompt_consent(consent: Consent, names: Sequence[str]) -> bool:
     """Ask whether the experiments on these services or dependencies may have a side effect. The default is no."""
-    return click.confirm(sanitize(_CONSENT_QUESTIONS[consent].format(names=", ".join(names))), err=True)
+    return click.confirm(sanitize(_CONSENT_QUESTIONS[consent].format(names=join_names(list(names)))), err=True)
 
 
 def prompt_login(form_url: str) -> FormCredentials | None:

@@ -133,8 +133,8 @@ def init_service(
     experiments = [with_restart_opt_in(plan, experiment) for experiment in accepted_experiments(plan, text, peers)]
     files = report_files(write_experiments(folder, service.name, experiments, texts, force=force))
     save_with_consents(folder, plan, recalled)
-    secrets_note = store_secrets(draft, folder) if texts else None
-    print_notes([*plan_notes(plan), *restart_and_address_notes(plan), audit_note(plan), secrets_note])
+    stored_note = store_secrets(draft, folder) if texts else None
+    print_notes([*plan_notes(plan), *restart_and_address_notes(plan), audit_note(plan), stored_note])
     _show_result(plan, experiments, files, folder / "experiments", output)
 
 
@@ -158,8 +158,7 @@ def _name_in_folder(folder: Path, name: str, typed: Options, peers: str) -> str:
     if name in sections or signed_files(folder, name) or not (sections or has_signed_files(folder)):
         return name
     seconds = max(watch_seconds(typed), *map(_stored_watch_seconds, sections.values()), 1)
-    matches = watch_system(peers, seconds, []).service_map.services_named(name)
-    return matches[0].name if len(matches) == 1 else name
+    return watch_system(peers, seconds, []).system.full_name(name)
 
 
 def _stored_watch_seconds(section: Options) -> int:
@@ -186,7 +185,7 @@ def recalled_application(folder: Path, recalled: Recalled, *, password_stdin: bo
     spec = read_earlier_application(folder)
     if spec is None:
         return application
-    secret_dir = _secret_dir(read_application_name(folder / APPLICATION_FILE_NAME), folder)
+    secret_dir = secret_folder(read_application_name(folder / APPLICATION_FILE_NAME), folder)
     return application.with_stored_secrets(secret_dir, spec, keeps_user="user" in recalled.kept)
 
 
@@ -327,7 +326,7 @@ def plan_notes(plan: ServicePlan) -> list[str]:
     return notes
 
 
-def audit_note(plan: ServicePlan, example: str = AUDIT_EXAMPLE) -> str | None:
+def audit_note(plan: ServicePlan) -> str | None:
     """Return what the audit does or, for a worker that has none, how to get one."""
     if plan.audit_load is not None:
         return "every experiment queues a job each second for its audit, and nothing deletes their results"
@@ -336,7 +335,7 @@ def audit_note(plan: ServicePlan, example: str = AUDIT_EXAMPLE) -> str | None:
     return (
         f"{plan.service.name} serves no requests. Its traffic shows whether its work resumes, but not whether it "
         "loses jobs. To check that, name a request that queues a job and a URL that shows the job's result, as in "
-        f"--force {example}"
+        f"--force {AUDIT_EXAMPLE}"
     )
 
 
@@ -393,12 +392,17 @@ def store_secrets(draft: ApplicationDraft | None, folder: Path) -> str | None:
     """Store the application's credentials outside the project, and return a note on how the peers get them."""
     if draft is None or not draft.secrets:
         return None
-    secret_dir = _secret_dir(draft.document["metadata"]["name"], folder)
-    stored = write_secrets(secret_dir, draft.document["spec"]["baseUrl"], draft.secrets)
+    secret_dir = secret_folder(draft.document["metadata"]["name"], folder)
+    return secrets_note(write_secrets(secret_dir, draft.document["spec"]["baseUrl"], draft.secrets))
+
+
+def secrets_note(stored: Path) -> str:
+    """Return the note on how the peers get the credentials in a folder."""
     return f"the peers need the credentials: copy {stored} into the folder `secrets` of each peer's data directory"
 
 
-def _secret_dir(application_name: str, folder: Path) -> Path:
+def secret_folder(application_name: str, folder: Path) -> Path:
+    """Return the place outside the project for the credentials of the application in a folder."""
     return default_data_dir(application_name, folder / APPLICATION_FILE_NAME) / "secrets"
 
 

@@ -9,7 +9,7 @@ from raftchaos.cli.remembered_options import Options
 from raftchaos.cli.views.output import print_note
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, ServiceMap
 from raftchaos.onboarding.application import ApplicationDraft, while_reading
-from raftchaos.suites.planning.discovery_memory import SeenSystem, remember
+from raftchaos.suites.planning.discovery_memory import SeenSystem
 from raftchaos.suites.planning.planner import environments_of
 
 WATCH_HINT: Final = "send the service some requests meanwhile, or watch for longer with --seconds"
@@ -33,8 +33,9 @@ def watch_seconds(options: Options) -> int:
 
 def watch_system(peers: str, seconds: int, drafts: Sequence[ApplicationDraft]) -> Watch:
     """Watch the connections of all nodes while sending the reads of some applications."""
-    print_note(f"Watching the connections of all nodes for {seconds} s.")
-    service_map = call_peer(peers, lambda client: while_reading(drafts, client.discover(seconds=seconds)))
+    if seconds:
+        print_note(f"Watching the connections of all nodes for {seconds} s.")
+    watched = call_peer(peers, lambda client: while_reading(drafts, client.watch_services(seconds)))
     nodes = call_peer(peers, lambda client: client.nodes())
-    time_ms = time.time_ns() // 1_000_000
-    return Watch(service_map, SeenSystem(remember({}, service_map, time_ms)), environments_of(nodes), time_ms)
+    system = SeenSystem({service.name: service for service in watched.seen})
+    return Watch(watched.service_map, system, environments_of(nodes), time.time_ns() // 1_000_000)

@@ -22,6 +22,18 @@ class WrittenFiles(NamedTuple):
     """The new path of each earlier experiment that was not written again."""
 
 
+class ProjectFiles(GeneratedFiles):
+    """The generated files of a project, which can also be inspected."""
+
+    def files(self) -> list[Path]:
+        """Return the files that were generated, including those that the user has deleted."""
+        return [self.folder / key for key in self._digests]
+
+    def is_unchanged(self, file: Path) -> bool:
+        """Return whether a file exists as it was generated."""
+        return file.exists() and self._user_change(file, ()) is None
+
+
 def write_files(folder: Path, texts: Mapping[Path, str], *, has_other_experiments: bool = False) -> WrittenFiles:
     """Write the files of a project that the user has not changed.
 
@@ -48,6 +60,6 @@ def check_overwrite(files: Iterable[Path], force: bool) -> None:
         )
 
 
-def project_files(folder: Path) -> GeneratedFiles:
+def project_files(folder: Path) -> ProjectFiles:
     """Return the writer of a project's files. An acceptance is no edit, because `init` carries it over."""
-    return GeneratedFiles(folder, normalize=lambda text: _ACCEPTANCE_LINE.sub("", text))
+    return ProjectFiles(folder, normalize=lambda text: _ACCEPTANCE_LINE.sub("", text))

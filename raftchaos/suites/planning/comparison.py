@@ -58,15 +58,23 @@ def _is_recent(day: int, now_ms: int) -> bool:
     return now_ms // DAY_MS - day <= _RECENT_DAYS
 
 
-def find_untested(suite: ResolvedSuite, system: SeenSystem, now_ms: int) -> list[SystemPart]:
+def find_untested(
+    suite: ResolvedSuite, system: SeenSystem, now_ms: int, saved_suites: Iterable[ResolvedSuite] = ()
+) -> list[SystemPart]:
     """Return the services that a suite neither tests nor excludes, and such links of the services that it tests.
 
     A suite that is not meant to cover the system is compared only with the services that it has cells for.
+
+    Args:
+        saved_suites: The suites of the cluster. A service that another one lists or protects is not expected here.
     """
     system = system.within(suite.plan.namespace)
     exclusions = Exclusions(suite.plan, system)
-    tested = _listed_dependencies(suite, system)
+    tested = listed_dependencies(suite, system)
     known = {(sanitize_name(part.service), part.dependency) for part in suite.known or ()}
+    others = [other.plan for other in saved_suites if other.name != suite.name]
+    claimed = {each for plan in others for each in (*(settings.name for settings in plan.services or ()), *plan.never)}
+    elsewhere = {full_name for name in claimed for full_name in system.all_names(name)}
     untested = []
     for service in current_services(system, now_ms):
         name = service.name
@@ -81,7 +89,7 @@ def find_untested(suite: ResolvedSuite, system: SeenSystem, now_ms: int) -> list
             untested += missing
         elif suite.covers_system and (sanitize_name(name), None) not in known and not exclusions.excludes_service(name):
             has_cells = bool(missing) or can_cut_off_instance(service)
-            if has_cells and find_omission(service, system, now_ms) is None:
+            if has_cells and name not in elsewhere and find_omission(service, system, now_ms) is None:
                 untested.append(SystemPart(name))
     if suite.has_impersonation:
         # Whoever can read the result of a Kubernetes resource may have no access to other namespaces.
@@ -90,7 +98,9 @@ def find_untested(suite: ResolvedSuite, system: SeenSystem, now_ms: int) -> list
     return untested
 
 
-def find_additions(suite: ResolvedSuite, system: SeenSystem, now_ms: int) -> dict[str, list[str]]:
+def find_additions(
+    suite: ResolvedSuite, system: SeenSystem, now_ms: int, saved_suites: Iterable[ResolvedSuite] = ()
+) -> dict[str, list[str]]:
     """Return the dependencies to add to each of a suite's `services`, so that nothing is untested.
 
     A service that the suite lists already has the name that it has there.
@@ -99,7 +109,7 @@ def find_additions(suite: ResolvedSuite, system: SeenSystem, now_ms: int) -> dic
     exclusions = Exclusions(suite.plan, system)
     listed_names = {system.full_name(settings.name): settings.name for settings in suite.plan.services or ()}
     additions: dict[str, list[str]] = {}
-    for part in find_untested(suite, system, now_ms):
+    for part in find_untested(suite, system, now_ms, saved_suites):
         links = current_links(system.services[part.service], system, now_ms)
         dependencies = [link.dependency for link in links if part.dependency in (None, link.dependency)]
         added = additions.setdefault(listed_names.get(part.service, part.service), [])
@@ -107,7 +117,7 @@ def find_additions(suite: ResolvedSuite, system: SeenSystem, now_ms: int) -> dic
     return additions
 
 
-def _listed_dependencies(suite: ResolvedSuite, system: SeenSystem) -> dict[str, set[str]]:
+def listed_dependencies(suite: ResolvedSuite, system: SeenSystem) -> dict[str, set[str]]:
     """Return the dependencies that a suite lists or has a handwritten cell for, by the full name of their service."""
     listed: dict[str, set[str]] = defaultdict(set)
     for settings in suite.plan.services or ():

@@ -15,7 +15,7 @@ from raftchaos.cluster.state.seen_services import SeenLink, SeenService, SeenSer
 from raftchaos.cluster.state_machine.commands import RecordSeenServices
 from raftchaos.common import limits
 from raftchaos.common.records.record import pack
-from raftchaos.common.schema.names import is_name
+from raftchaos.common.schema.names import is_name, sanitize_name
 from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH
 from raftchaos.experiments.suite_plan import MAX_SERVICE_DEPENDENCIES
 from raftchaos.faults.parameters.common_parameters import is_address
@@ -157,7 +157,9 @@ class SeenSystem:
         self._by_alias: dict[str, set[str]] = defaultdict(set)
         self._by_host: dict[str, set[str]] = defaultdict(set)
         self._callers: dict[str, set[str]] = defaultdict(set)
+        self._by_plain_name: dict[str, set[str]] = defaultdict(set)
         for service in services.values():
+            self._by_plain_name[sanitize_name(service.name)].add(service.name)
             for alias in service.aliases:
                 self._by_alias[alias].add(service.name)
             for link in service.links:
@@ -193,7 +195,13 @@ class SeenSystem:
         local_names = set() if local_name is None else self.all_names(local_name)
         if name in self.services:
             return {name, *local_names}
-        return {name, *local_names, *self._by_alias.get(name, ()), *self._by_host.get(name, ())}
+        return {
+            name,
+            *local_names,
+            *self._by_alias.get(name, ()),
+            *self._by_host.get(name, ()),
+            *self._by_plain_name.get(name, ()),
+        }
 
     def _local_name(self, name: str) -> str | None:
         return f"{self._namespace}/{name}" if self._namespace and is_name(name) else None

@@ -10,6 +10,7 @@ from raftchaos.common.errors import NodeTooSlow
 from raftchaos.experiments.validation.loader import ApplicationFiles, load_files
 from raftchaos.suites.planning.service_experiments import PlannedExperiment, plan_experiments
 from raftchaos.suites.planning.service_plan import ServicePlan
+from raftchaos.suites.planning.suite_cells import self_contained
 from raftchaos.verdicts.evaluation.metric_resolution import MAX_WINDOW_PER_FAULT
 from raftchaos.verdicts.results.tasks import PreviewResponse, RefusalView
 
@@ -39,6 +40,14 @@ class DryRunResult(NamedTuple):
     """The objectives that cannot be measured or are too coarse, each with the cluster's explanation."""
 
 
+class MeasuredObjectives(NamedTuple):
+    """What a dry run has shown about the metrics of a service's objectives."""
+
+    seconds: int
+    """The least length of a fault that shows in all of them."""
+    problems: set[tuple[str, str]]
+
+
 async def try_experiments(
     plan: ServicePlan, application: str | None, preview: Preview, on_pause: PauseListener
 ) -> DryRunResult:
@@ -56,8 +65,8 @@ async def try_experiments(
         return await repeat_while_too_slow(lambda: _preview_in_time(preview, document), on_pause)
 
     if plan.objectives:
-        response = await dry_run(next(plan_experiments(plan)))
-        plan = plan._replace(step_seconds=max(plan.step_seconds, _seconds_for_metrics(response)))
+        measured = await measure_objectives(plan, preview, on_pause)
+        plan = plan._replace(step_seconds=max(plan.step_seconds, measured.seconds))
     result = DryRunResult(accepted=[], refused=[], objective_problems=set())
     # A step that needs a redirect may be refused, which must not cost the other steps of its experiment.
     without_consents = {other.position: other for other in plan_experiments(plan._replace(consents=frozenset()))}
@@ -71,10 +80,31 @@ async def try_experiments(
             if is_reduced:
                 result.accepted.append(reduced)
             result.refused.append(RefusedExperiment(response.name, response.refusals[0], is_reduced))
-        for probe in response.metric_probes:
-            if problem := probe.failure or probe.too_coarse:
-                result.objective_problems.add((probe.name, problem))
+        result.objective_problems.update(_objective_problems(response))
     return result
+
+
+async def measure_objectives(plan: ServicePlan, preview: Preview, on_pause: PauseListener) -> MeasuredObjectives:
+    """Find out with one dry run how long a plan's faults must last. Raises `NodeTooSlow` if that has no result."""
+    response = await _dry_run_first(plan, preview, on_pause)
+    if response is None:
+        return MeasuredObjectives(seconds=0, problems=set())
+    seconds = _seconds_for_metrics(response)
+    if seconds > plan.step_seconds and _objective_problems(response):  # Longer faults may have cured them.
+        response = await _dry_run_first(plan._replace(step_seconds=seconds), preview, on_pause) or response
+    return MeasuredObjectives(seconds, _objective_problems(response))
+
+
+async def _dry_run_first(plan: ServicePlan, preview: Preview, on_pause: PauseListener) -> PreviewResponse | None:
+    experiment = next(plan_experiments(plan), None)
+    if experiment is None:
+        return None
+    document = self_contained(experiment.document, plan.application)
+    return await repeat_while_too_slow(lambda: _preview_in_time(preview, document), on_pause)
+
+
+def _objective_problems(response: PreviewResponse) -> set[tuple[str, str]]:
+    return {(probe.name, problem) for probe in response.metric_probes if (problem := probe.failure or probe.too_coarse)}
 
 
 def _validated_document(experiment: PlannedExperiment, application: str | None) -> Mapping[str, Any]:

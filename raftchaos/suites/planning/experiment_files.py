@@ -9,12 +9,12 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
-from raftchaos.common.errors import Conflict
+from raftchaos.common.errors import Conflict, UsageError
 from raftchaos.common.schema.errors import Problems
 from raftchaos.common.schema.yaml_loader import read_yaml
 from raftchaos.common.schema.yaml_writer import as_yaml
 from raftchaos.common.system.generated_files import backup_path
-from raftchaos.experiments.cells import DEPENDENCY_ANNOTATION, SERVICE_ANNOTATION
+from raftchaos.experiments.cells import DEPENDENCY_ANNOTATION, SERVICE_ANNOTATION, CellPosition
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.onboarding.http_request import Json
@@ -95,6 +95,17 @@ def signed_files(folder: Path, service: str) -> list[Path]:
     return [file for file, text in _read_experiments(folder).items() if text.startswith(signature(service, file))]
 
 
+def signing_service(file: Path, text: bytes) -> str | None:
+    """Return the service for which `init` has written a file under this name, if it has."""
+    first_line = text.decode("utf-8-sig", errors="replace").partition("\n")[0].rstrip()
+    quoted_name = first_line.removeprefix(_SIGNATURE_PREFIX).rpartition("`. With")[0]
+    try:
+        service = str(json.loads(quoted_name))
+    except ValueError:
+        return None
+    return service if f"{first_line}\n" == signature(service, file) else None
+
+
 def has_signed_files(folder: Path) -> bool:
     """Return whether `init` has written experiments for any running service to a project's folder."""
     return any(text.startswith(_SIGNATURE_PREFIX) for text in _read_experiments(folder).values())
@@ -130,6 +141,18 @@ def tested_dependencies(folder: Path, service: str) -> frozenset[str]:
         for annotations in map(_read_annotations, _read_experiments(folder))
         if annotations.get(SERVICE_ANNOTATION) == service and DEPENDENCY_ANNOTATION in annotations
     )
+
+
+def read_experiment(file: Path) -> tuple[Json, CellPosition | None]:
+    """Return the first document of a file as it is written, and its cell. The document is empty if it is broken."""
+    documents = read_yaml(file.read_text(encoding="utf-8-sig", errors="replace"), str(file), Problems())
+    try:
+        match documents[0].as_typed(lambda path: path[:1] == ("metadata",)) if documents else None:
+            case {"metadata": {"annotations": dict(annotations)}, "spec": dict()} as document:
+                return dict(document), CellPosition.from_annotations(annotations)
+    except UsageError:
+        pass
+    return {}, None
 
 
 def _read_document(file: Path) -> object:

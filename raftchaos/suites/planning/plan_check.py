@@ -53,7 +53,7 @@ def check_cells(suite: ResolvedSuite, cells: Sequence[SuiteCell]) -> None:
     if len(cells) > MAX_SUITE_CELLS:
         raise UsageError(
             f"the suite {suite.name} has {len(cells):,} cells, expected at most {MAX_SUITE_CELLS:,}",
-            hint="move some services to a second suite, and list them in this one's `skip`",
+            hint="delete some services from it, and let `raftchaos init --all` add them to a suite in a further folder",
         )
     if suite.window_seconds is None or not cells:
         return

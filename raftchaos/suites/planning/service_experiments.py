@@ -66,9 +66,8 @@ class PlannedExperiment(NamedTuple):
 
     @property
     def file_name(self) -> str:
-        """The name of its file. A folder runs in alphabetical order, so the number puts the mildest faults first."""
-        number = _INSTANCE_FILE_NUMBER if self.position.dependency is None else _FILE_NUMBERS[self.position.fault]
-        return f"{number}-{self.name}.yaml"
+        """The name of its file."""
+        return experiment_file_name(self.position, self.name)
 
 
 def plan_experiments(plan: ServicePlan) -> Iterator[PlannedExperiment]:
@@ -216,17 +215,27 @@ def _hang_probe(plan: ServicePlan) -> Json:
 
 def _experiment(plan: ServicePlan, position: CellPosition, spec: Json) -> PlannedExperiment:
     namespace = {"namespace": plan.namespace} if plan.namespace else {}
-    metadata = {"name": _experiment_name(plan, position), **namespace, "annotations": position.to_annotations()}
+    name = experiment_name(position, plan.other_dependencies.union(each.name for each in plan.dependencies))
+    metadata = {"name": name, **namespace, "annotations": position.to_annotations()}
     document = {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", "metadata": metadata, "spec": spec}
     return PlannedExperiment(position, document)
 
 
-def _experiment_name(plan: ServicePlan, position: CellPosition) -> str:
-    """Return a name such as shop-redis-slow. A digest keeps it unique if it is shortened, or resembles another."""
+def experiment_file_name(position: CellPosition, name: str) -> str:
+    """Return the name of an experiment's file. A folder runs in alphabetical order, so the mildest faults are first."""
+    number = _INSTANCE_FILE_NUMBER if position.dependency is None else _FILE_NUMBERS[position.fault]
+    return f"{number}-{name}.yaml"
+
+
+def experiment_name(position: CellPosition, dependencies: frozenset[str]) -> str:
+    """Return a name such as shop-redis-slow. A digest keeps it unique if it is shortened, or resembles another.
+
+    Args:
+        dependencies: All dependencies of the service.
+    """
     subject = f"{position.service} {position.dependency or 'instance'}"
     stem = sanitize_name(subject)
     suffix = "-cut-off" if position.dependency is None else f"-{position.fault}"
-    dependencies = plan.other_dependencies.union(dependency.name for dependency in plan.dependencies)
     if _stem_counts(position.service, dependencies)[stem] > 1 or len(stem + suffix) > limits.MAX_NAME_LENGTH:
         suffix = f"-{hashlib.sha256(subject.encode()).hexdigest()[:_DIGEST_LENGTH]}{suffix}"
     return sanitize_name(stem[: limits.MAX_NAME_LENGTH - len(suffix)] + suffix)

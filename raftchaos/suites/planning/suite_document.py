@@ -1,21 +1,18 @@
 """The ChaosSuite of a folder: the file `suite.yaml`, and the document with its experiments that the cluster gets."""
 
-import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.names import sanitize_name
-from raftchaos.common.schema.yaml_writer import as_yaml
 from raftchaos.common.system.files import absolute_path
-from raftchaos.experiments.files.folder import read_folder
 from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.experiments.suites import SystemPart
 from raftchaos.experiments.validation.loader import Document
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.http_request import Json
-from raftchaos.suites.planning.known_parts import read_known_parts
+lazy from raftchaos.suites.planning.generated_folder import read_known_parts
 
 SUITE_FILE_NAME: Final = "suite.yaml"
 DEFAULT_SUITE_NAME: Final = "chaos"
@@ -23,20 +20,7 @@ DEFAULT_SUITE_NAME: Final = "chaos"
 _SELECTION_NAME: Final = "selection"
 """The name for single files. As a run of the default suite, a few cells would replace its latest report."""
 _SUITE_KIND: Final = "ChaosSuite"
-_SUITE_SIGN: Final = re.compile(rb"kind\W+ChaosSuite")
 _MEMBER_KINDS: Final = ("ChaosOrchestration", "ChaosScenario")
-_HEADER: Final = """\
-# The suite of all experiments below this folder. `raftchaos init` never changes this file.
-# With `allow: [restartService]`, a run restarts a service that an experiment has left broken, and goes on.
-# Any other opt-in is in the experiments that need it.
-"""
-_COMMENTED_FIELDS: Final = """\
-  # For a weekly run, remove the # of the next lines, and run `raftchaos suite save` on this folder with --replace.
-  # schedule:
-  #   cron: "0 5 * * MON"
-  #   timeZone: UTC
-  # windowSeconds: 7200
-"""
 
 
 def new_suite(name: str, consents: Collection[Consent]) -> Json:
@@ -66,26 +50,28 @@ def folder_suite(folder: Path | None, documents: Sequence[Document]) -> Json:
     Raises:
         UsageError: There are several suites.
     """
+    found = find_suite(documents)
+    suite = new_suite(default_suite_name(folder), ()) if found is None else found.source_data
+    known = None if folder is None else read_known_parts(folder)
+    return with_contents(suite, member_documents(documents), None if known is None else known.settled + known.refused)
+
+
+def find_suite(documents: Iterable[Document]) -> Document | None:
+    """Return the ChaosSuite among some documents, if there is one. Raises `UsageError` if there are several."""
     suites = [document for document in documents if document.kind == _SUITE_KIND]
     if len(suites) > 1:
         files = ", ".join(document.origin.file for document in suites)
         raise UsageError(f"found a ChaosSuite in each of {files}, expected one", hint="name one suite's folder")
-    suite = suites[0].source_data if suites else new_suite(_suite_name(folder), ())
-    members = [document.source_data for document in documents if document.kind in _MEMBER_KINDS]
-    return with_contents(suite, members, None if folder is None else read_known_parts(folder))
+    return suites[0] if suites else None
 
 
-def write_suite_file(folder: Path, consents: Collection[Consent]) -> Path | None:
-    """Write a folder's `suite.yaml` and return its path, or return None if the folder has a suite already."""
-    file = folder / SUITE_FILE_NAME
-    folder.mkdir(parents=True, exist_ok=True)
-    if file.exists() or any(map(_SUITE_SIGN.search, read_folder(folder).texts.values())):
-        return None
-    file.write_text(_HEADER + as_yaml([new_suite(_suite_name(folder), consents)]) + _COMMENTED_FIELDS, encoding="utf-8")
-    return file
+def member_documents(documents: Iterable[Document]) -> list[Mapping[str, Any]]:
+    """Return the data of those documents that go into the `experiments` of a suite."""
+    return [document.source_data for document in documents if document.kind in _MEMBER_KINDS]
 
 
-def _suite_name(folder: Path | None) -> str:
+def default_suite_name(folder: Path | None) -> str:
+    """Return the name of the suite of a folder that has no ChaosSuite, or of single files."""
     if folder is None:
         return _SELECTION_NAME
     return sanitize_name(absolute_path(folder).name) or DEFAULT_SUITE_NAME
