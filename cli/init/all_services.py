@@ -69,7 +69,7 @@ def init_all(folder: Path, typed: Options, *, password_stdin: bool, peers: str, 
     watch = watch_system(peers, watch_seconds(typed), [application.draft for application in applications.values()])
     watch = watch._replace(system=watch.system.within(file.document["metadata"].get("namespace") or ""))
     converted = None if earlier is None else convert_folder(earlier, file, watch)
-    before = copy.deepcopy(section(file.spec, "services"))
+    spec_before = {} if is_new else copy.deepcopy(file.spec)
 
     apply_suite_options(file.spec, typed)
     entries = list_named_services(file.spec, list({**options.by_service, **applications}), watch.system)
@@ -96,8 +96,8 @@ def init_all(folder: Path, typed: Options, *, password_stdin: bool, peers: str, 
         is_saved=file.name in saved,
         suite=suite,
         view=view,
-        services_before=before,
-        services=file.spec["services"],
+        spec_before=spec_before,
+        spec=file.spec,
         converted=converted,
         unlisted=unlisted,
     )

@@ -14,6 +14,7 @@ from raftchaos.faults.parameters.network_parameters import is_dns_name
 from raftchaos.faults.results.service_map import MappedService, ServiceMap
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.http_request import Json
+from raftchaos.probes.spec.write_audit import RECORD_PLACEHOLDER
 from raftchaos.reports.fixes import AUDIT_EXAMPLE
 from raftchaos.suites.planning.audit_load import audit_load
 from raftchaos.suites.planning.discovery_memory import SeenSystem
@@ -60,9 +61,17 @@ def parse_audit(write_text: str, read_url: str) -> Json:
             "the first value of --audit is not of the form '[METHOD ]URL[ BODY]', or contains a user name",
             hint=f"for example: {AUDIT_EXAMPLE}",
         ) from None
+    if RECORD_PLACEHOLDER not in f"{write.url} {write.body}":
+        raise UsageError(
+            f"the first value of --audit has no {RECORD_PLACEHOLDER}, which stands for the name of the job",
+            hint=f"for example: {AUDIT_EXAMPLE}",
+        )
     fields = {"method": write.method, "url": write.url, "headers": dict(write.headers), "body": write.body}
     audit = {name: value for name, value in fields.items() if value} | {"read": read_url}
-    audit_load(audit, None)
+    try:
+        audit_load(audit, None)
+    except UsageError:
+        raise UsageError("the second value of --audit must be a URL or a path") from None
     return audit
 
 

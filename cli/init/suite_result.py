@@ -87,20 +87,26 @@ class SuiteResult(NamedTuple):
     """Whether the cluster has a suite of this name."""
     suite: ResolvedSuite
     view: SuitePlanView
-    services_before: Mapping[str, Json | None]
-    services: Mapping[str, Json | None]
-    """The `services` of the file."""
+    spec_before: Json
+    """The `spec` of the file before anything was added to it, but after a conversion."""
+    spec: Json
     converted: ConvertedFolder | None
     unlisted: Unlisted
 
     def added(self) -> list[SystemPart]:
         """Return the new services, and the new links of all services."""
+        before = _services(self.spec_before)
         parts = []
-        for name, fields in self.services.items():
-            parts += [] if name in self.services_before else [SystemPart(name)]
-            earlier = _dependencies(self.services_before.get(name))
+        for name, fields in _services(self.spec).items():
+            parts += [] if name in before else [SystemPart(name)]
+            earlier = _dependencies(before.get(name))
             parts += [SystemPart(name, each) for each in _dependencies(fields) if each not in earlier]
         return parts
+
+
+def _services(spec: Json) -> Mapping[str, Json | None]:
+    services: Mapping[str, Json | None] = spec.get("services") or {}
+    return services
 
 
 def _dependencies(fields: Json | None) -> list[str]:
@@ -126,8 +132,9 @@ def show_result(result: SuiteResult, watch: Watch, output: str) -> None:
     run_command = shlex.join(["raftchaos", "run", str(result.folder)])
     lines = [
         *_conversion_lines(result),
-        *_addition_lines(result, added),
-        *(f"{text}: {format_names(left_out[key])}." for key, text in _LEFT_OUT_SERVICES.items() if key in left_out),
+        *_addition_lines(added),
+        *_change_lines(result),
+        *(_omission_lines(left_out, result) if added else ()),
         *_division_lines(result),
         f"{'Wrote' if result.is_written else 'Kept'} {result.file}. {_size(result.view)} Nothing has been injected.",
         f"Next: `{run_command}` runs the suite now, and `{save_command(result)}` leaves it to the cluster.",
@@ -146,6 +153,14 @@ def show_result(result: SuiteResult, watch: Watch, output: str) -> None:
     show(output, data, *map(escape, lines))
 
 
+def _omission_lines(left_out: Mapping[str, Sequence[str]], result: SuiteResult) -> Iterator[str]:
+    """Yield the services that appear nowhere in the suite, not even as a dependency."""
+    dependencies = {name for fields in _services(result.spec).values() for name in _dependencies(fields)}
+    for reason, text in _LEFT_OUT_SERVICES.items():
+        if names := [name for name in left_out.get(reason, ()) if name not in dependencies]:
+            yield f"{text}: {join_names(names)}."
+
+
 def _size(view: SuitePlanView) -> str:
     minutes = math.ceil(view.estimated_seconds / 60)
     duration = f"{minutes} min" if minutes < 180 else f"{round(minutes / 60)} h"
@@ -161,7 +176,7 @@ def _describe(part: SystemPart) -> str:
     return part.service if part.dependency is None else f"{part.service} -> {part.dependency}"
 
 
-def _addition_lines(result: SuiteResult, added: Sequence[SystemPart]) -> Iterator[str]:
+def _addition_lines(added: Sequence[SystemPart]) -> Iterator[str]:
     links: dict[str, list[str]] = {}
     for part in added:
         links.setdefault(part.service, []).extend([] if part.dependency is None else [part.dependency])
@@ -171,16 +186,23 @@ def _addition_lines(result: SuiteResult, added: Sequence[SystemPart]) -> Iterato
     else:
         for service, dependencies in links.items():
             yield f"Added {service} -> {join_names(dependencies)}" if dependencies else f"Added {service}"
-    changes: dict[str, list[str]] = {}
-    for service, fields in result.services.items():
-        old = result.services_before.get(service) or {}
-        new = fields or {}
-        for key in {**old, **new}:
-            if key != "dependencies" and old.get(key) != new.get(key):
-                changes.setdefault(f"{'Set' if key in new else 'Removed'} `{key}`", []).append(service)
-    yield from (f"{change} of {format_names(services)}." for change, services in changes.items())
     if not added:
         yield "Found no new service or link to add."
+
+
+def _change_lines(result: SuiteResult) -> Iterator[str]:
+    """Yield the fields other than services and links that have changed, once for all services with the same ones."""
+    if fields := _changed_fields(result.spec_before, result.spec, "services"):
+        yield f"Changed {fields} of the suite."
+    services_by_change: dict[str, list[str]] = {}
+    for service, new in _services(result.spec).items():
+        if fields := _changed_fields(_services(result.spec_before).get(service) or {}, new or {}, "dependencies"):
+            services_by_change.setdefault(fields, []).append(service)
+    yield from (f"Changed {fields} of {format_names(services)}." for fields, services in services_by_change.items())
+
+
+def _changed_fields(old: Json, new: Json, ignored: str) -> str:
+    return ", ".join(f"`{key}`" for key in {**old, **new} if key != ignored and old.get(key) != new.get(key))
 
 
 def _conversion_lines(result: SuiteResult) -> Iterator[str]:
@@ -196,9 +218,9 @@ def _conversion_lines(result: SuiteResult) -> Iterator[str]:
 
 
 def _division_lines(result: SuiteResult) -> Iterator[str]:
-    if result.unlisted.elsewhere:
-        suites = format_names(sorted(set(result.unlisted.elsewhere.values())))
-        yield f"Left out, because a saved suite has them ({suites}): {format_names(list(result.unlisted.elsewhere))}."
+    if elsewhere := result.unlisted.elsewhere:
+        suites = format_names(sorted(set(elsewhere.values())))
+        yield f"Left out, because a saved suite has them ({suites}): {format_names(list(elsewhere))}."
     if result.unlisted.overflow:
         yield (
             f"A suite holds at most {MAX_SUITE_CELLS:,} cells, so this one has no room for "
@@ -219,13 +241,17 @@ def _suite_notes(result: SuiteResult, added: Sequence[SystemPart]) -> Iterator[s
         if unknown.field == "never":
             advice = "" if unknown.suggestion is None else f". Did you mean {unknown.suggestion}?"
             yield f"`never` has {unknown.name}, which discovery has not seen{advice}"
+    excluded = {each.service for each in result.view.left_out_services if each.reason in ("never", "skip")}
+    before = _services(result.spec_before)
+    if idle := [name for name, fields in _services(result.spec).items() if name in excluded and fields != before.get(name)]:
+        yield f"the options for {format_names(idle)} have no effect while `never` or `skip` has it"
     gaining = {part.service for part in added}
     plan = result.suite.plan
     consents = {
         *plan.allow,
         *(each for service in plan.services or () if service.name in gaining for each in service.allow),
     }
-    if added and result.services_before and consents:
+    if added and _services(result.spec_before) and consents:
         yield f"the file's opt-ins apply to what was added too: {', '.join(sorted(consents))}"
     if result.view.refusal is not None:
         yield f"{result.view.refusal.error}; {result.view.refusal.hint}"

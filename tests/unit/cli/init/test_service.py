@@ -1,4 +1,4 @@
-"""Tests of the commands `raftchaos init --service` and `--all`, and of their notes."""
+"""Tests of the command `raftchaos init --service`, and of its notes."""
 
 import re
 import shutil
@@ -33,7 +33,8 @@ from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 from raftchaos.suites.report.matrix_text import EVENT_LABELS
 from raftchaos.verdicts.results.tasks import RefusalView
 from tests.support.cli import CliResult
-from tests.support.service_maps import map_of_links
+from tests.support.service_maps import APPLICATION, map_of_links, remembered, watch_of
+from raftchaos.cluster.state.seen_services import SeenService
 
 NO_LINKS = ServiceMap(watched_seconds=5, services=(), links=(), nodes=(), missing_nodes=())
 DATABASE = Dependency("db", "postgresql", "b")
@@ -44,49 +45,12 @@ def service(nodes: str = "bc", name: str = "shop") -> MappedService:
     return MappedService(name=name, kind=ServiceKind.UNIT, aliases=(), instances=instances)
 
 
+def seen(nodes: str = "bc") -> SeenService:
+    return remembered(service(nodes))
+
+
 def notes_about(dependency: Dependency) -> list[str]:
-    return plan_notes(ServicePlan(service("b"), [dependency], True))
-
-
-@pytest.fixture
-def init_services(
-    raftchaos: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> Callable[..., list[str]]:
-    """Return a function that runs `init --all` on a cluster with some services, and returns the folders' names."""
-    monkeypatch.setattr(init_all, "read_environments", lambda _: {})
-    monkeypatch.setattr(init_all, "accepted_experiments", lambda plan, *_: list(plan_experiments(plan)))
-
-    def run(*names: str, force: bool = False) -> list[str]:
-        service_map = replace(NO_LINKS, services=tuple(service(name=name) for name in names))
-        monkeypatch.setattr(init_all, "discover_services", lambda *_: service_map)
-        result = raftchaos("init", str(tmp_path), "--all", *(["--force"] if force else []))
-        assert result.code == 0, result.err
-        return sorted(folder.name for folder in tmp_path.glob("*/"))
-
-    return run
-
-
-def test_a_service_whose_folder_was_deleted_stays_excluded(
-    init_services: Callable[..., list[str]], tmp_path: Path
-) -> None:
-    assert init_services("shop", "billing") == ["billing", "shop"]
-    shutil.rmtree(tmp_path / "billing")
-    assert init_services("shop", "mail") == ["mail", "shop"]
-    assert init_services("shop", "mail", "billing", force=True) == ["mail", "shop"]
-
-    known_services = tmp_path / "known-services.txt"
-    known_services.write_text(known_services.read_text().replace("billing\n", "pay/Ledger  # never\n"))
-    assert init_services("billing", "pay/Ledger") == ["billing", "mail", "shop"]
-
-
-def test_a_service_that_may_have_been_excluded_under_0_4_0_is_left_out(
-    init_services: Callable[..., list[str]], tmp_path: Path
-) -> None:
-    experiments = list(plan_experiments(ServicePlan(service(), [DATABASE], False)))
-    write_experiments(tmp_path / "shop", "shop", experiments, {}, force=True)
-    (tmp_path / "shop" / MANIFEST_NAME).unlink()
-    assert init_services("shop", "billing") == ["shop"]
-    assert init_services("shop", "billing", "mail") == ["mail", "shop"]
+    return plan_notes(ServicePlan(seen("b"), [dependency], APPLICATION))
 
 
 def test_a_scan_does_not_replace_the_application_of_a_running_service(
@@ -101,7 +65,7 @@ def test_a_scan_does_not_replace_the_application_of_a_running_service(
 
 @pytest.mark.parametrize(("protocol", "option"), [("redis", "--allow closeDatabaseConnections"), (None, "--http db")])
 def test_advice_on_missing_errors_replaces_the_files_that_were_just_written(protocol: str | None, option: str) -> None:
-    (note,) = plan_notes(ServicePlan(service("b"), [DATABASE._replace(protocol=protocol)], True))
+    (note,) = plan_notes(ServicePlan(seen("b"), [DATABASE._replace(protocol=protocol)], APPLICATION))
     assert f"add --force {option}" in note
 
 
@@ -131,8 +95,7 @@ def test_options_that_do_not_fit_are_refused(
 def test_the_folder_of_one_service_restarts_it_only_with_the_opt_in(
     raftchaos: Callable[..., CliResult], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, opt_in: str
 ) -> None:
-    monkeypatch.setattr(init_service, "discover_services", lambda *_: map_of_links("shop db"))
-    monkeypatch.setattr(init_service, "read_environments", lambda _: {})
+    monkeypatch.setattr(init_service, "watch_system", lambda *_: watch_of(map_of_links("shop db")))
     monkeypatch.setattr(init_service, "accepted_experiments", lambda plan, *_: list(plan_experiments(plan)))
     result = raftchaos("init", str(tmp_path), "--service", "shop", "--allow", opt_in)
     assert result.code == 0, result.err
@@ -143,9 +106,9 @@ def test_the_folder_of_one_service_restarts_it_only_with_the_opt_in(
 
 def test_a_worker_is_offered_the_audit() -> None:
     worker = service("b")
-    assert "--audit" in str(audit_note(ServicePlan(worker, [DATABASE], False)))
+    assert "--audit" in str(audit_note(ServicePlan(remembered(worker), [DATABASE])))
     server = replace(worker, instances=(ServiceInstance(node="b", addresses=(TcpAddress("10.0.0.2", 80),)),))
-    assert audit_note(ServicePlan(server, [DATABASE], False)) is None
+    assert audit_note(ServicePlan(remembered(server), [DATABASE])) is None
 
 
 def test_open_unix_sockets_are_named() -> None:
@@ -174,7 +137,7 @@ def test_what_a_failover_lacks_is_named(protocol: str) -> None:
 
 
 def test_refused_experiments_are_named(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    plan = ServicePlan(service(), [DATABASE], False)
+    plan = ServicePlan(seen(), [DATABASE])
     refusal = RefusalView("refused", "no", "ask")
     refused = [RefusedExperiment("slow", refusal, False), RefusedExperiment("failover", refusal, True)]
     monkeypatch.setattr(
@@ -184,7 +147,7 @@ def test_refused_experiments_are_named(monkeypatch: pytest.MonkeyPatch, capsys: 
     assert capsys.readouterr().err == "note: left out slow: no; ask\nnote: left out a step of failover: no; ask\n"
 
 
-RESTART_PLAN = ServicePlan(service("b"), [DATABASE], False, consents=frozenset({Consent.RESTART_SERVICE}))
+RESTART_PLAN = ServicePlan(seen("b"), [DATABASE], consents=frozenset({Consent.RESTART_SERVICE}))
 
 
 @pytest.mark.parametrize(
@@ -194,9 +157,6 @@ RESTART_PLAN = ServicePlan(service("b"), [DATABASE], False, consents=frozenset({
         RESTART_PLAN._replace(consents=frozenset()),
         RESTART_PLAN._replace(dependencies=[DATABASE._replace(host_name="cache.test", has_lasting_connections=False)]),
         RESTART_PLAN._replace(dependencies=[DATABASE._replace(is_looked_up=True)]),
-        RESTART_PLAN._replace(
-            dependencies=[DATABASE._replace(is_looked_up=True)], other_dependencies=frozenset({"bank"})
-        ),
     ],
 )
 def test_exactly_the_events_that_are_left_out_are_named(plan: ServicePlan) -> None:

@@ -7,22 +7,20 @@ import pytest
 from raftchaos.experiments.cells import FaultKind
 from raftchaos.experiments.validation.loader import load_files, resolve
 from raftchaos.faults.results.inventory import ServiceKind
-from raftchaos.faults.results.service_map import MappedService, ServiceInstance
+from tests.support.service_maps import seen_service
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.suites.planning.left_out_events import LeftOut, left_out_events
 from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 
-SHOP = MappedService(
-    name="shop", kind=ServiceKind.UNIT, aliases=(), instances=(ServiceInstance(node="a", addresses=()),)
-)
+SHOP = seen_service("shop")
 CONSENTS = frozenset({Consent.CLOSE_DATABASE_CONNECTIONS})
 
 
 def plan_for(protocol: str = "redis", *, has_lasting_connections: bool = True) -> ServicePlan:
     dependency = Dependency("db", protocol, "a", has_lasting_connections=has_lasting_connections)
-    return ServicePlan(SHOP, [dependency], has_application=False, objectives=["errors"])
+    return ServicePlan(SHOP, [dependency], objectives=["errors"])
 
 
 def steps_of(plan: ServicePlan, event: FaultKind) -> list[ResolvedStep]:

@@ -9,21 +9,19 @@ from raftchaos.experiments.cells import FaultKind
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import load_files, resolve
 from raftchaos.faults.results.inventory import ServiceKind
-from raftchaos.faults.results.service_map import MappedService, ServiceInstance
+from tests.support.service_maps import seen_service
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 
-SHOP = MappedService(
-    name="shop", kind=ServiceKind.UNIT, aliases=(), instances=(ServiceInstance(node="a", addresses=()),)
-)
+SHOP = seen_service("shop")
 DATABASE = Dependency("db", "postgresql", "a", server_nodes=("b",), kind=ServiceKind.UNIT)
 
 
 def written(dependency: Dependency, fault: FaultKind, *, has_consent: bool = True) -> ResolvedOrchestration | None:
     consents = frozenset({Consent.RESTART_DEPENDENCY} if has_consent else ())
-    plan = ServicePlan(SHOP, [dependency], False, objectives=["errors"], consents=consents)
+    plan = ServicePlan(SHOP, [dependency], objectives=["errors"], consents=consents)
     for experiment in plan_experiments(plan):
         if experiment.position.fault is fault:
             (resolved,) = resolve(load_files([(experiment.file_name, json.dumps(experiment.document))]))

@@ -10,17 +10,15 @@ from raftchaos.experiments.cells import FaultKind
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import load_files, resolve
 from raftchaos.faults.results.inventory import ServiceKind
-from raftchaos.faults.results.service_map import MappedService, ServiceInstance
+from tests.support.service_maps import seen_service
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 
-SHOP = MappedService(
-    name="shop", kind=ServiceKind.UNIT, aliases=(), instances=(ServiceInstance(node="a", addresses=()),)
-)
+SHOP = seen_service("shop")
 CACHE = Dependency("cache", "redis", "a", is_optional=True)
-PLAN = ServicePlan(SHOP, [CACHE], False, consents=frozenset({Consent.RESTART_SERVICE}))
+PLAN = ServicePlan(SHOP, [CACHE], consents=frozenset({Consent.RESTART_SERVICE}))
 
 
 def written(plan: ServicePlan, fault: FaultKind) -> dict[str | None, ResolvedOrchestration]:
@@ -67,10 +65,9 @@ def test_dns_fails_once_for_a_service_and_only_if_a_lookup_was_seen() -> None:
     assert [probe.watched_dependency for probe in experiments["mail"].steady_state] == [None]
 
 
-@pytest.mark.parametrize("change", [{"other_dependencies": frozenset({"bank"})}, {"is_addition": True}])
-def test_dns_does_not_fail_for_an_excluded_link_nor_a_second_time(change: dict[str, Any]) -> None:
+def test_dns_does_not_fail_for_an_excluded_link() -> None:
     plan = PLAN._replace(dependencies=[Dependency("mail", "http", "a", is_looked_up=True)])
-    assert not written(plan._replace(**change), FaultKind.DNS_FAILURE)
+    assert not written(plan._replace(other_dependencies=frozenset({"bank"})), FaultKind.DNS_FAILURE)
 
 
 def test_dns_fails_although_the_first_link_is_idle() -> None:

@@ -7,7 +7,7 @@ import pytest
 
 from raftchaos.common.errors import NodeTooSlow, Refused
 from raftchaos.faults.results.inventory import ServiceKind
-from raftchaos.faults.results.service_map import MappedService, ServiceInstance
+from tests.support.service_maps import seen_service
 from raftchaos.suites.planning.dry_runs import DryRunResult, try_experiments
 from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
@@ -15,10 +15,8 @@ from raftchaos.verdicts.results.tasks import RefusalView
 
 pytestmark = pytest.mark.usefixtures("virtual_clock")
 
-SHOP = MappedService(
-    name="shop", kind=ServiceKind.UNIT, aliases=(), instances=(ServiceInstance(node="a", addresses=()),)
-)
-PLAN = ServicePlan(SHOP, [Dependency("db", "redis", "a")], has_application=False, objectives=[])
+SHOP = seen_service("shop")
+PLAN = ServicePlan(SHOP, [Dependency("db", "redis", "a")], objectives=[])
 ALL = list(plan_experiments(PLAN))
 
 

@@ -7,13 +7,13 @@ from raftchaos.suites.planning.left_out_events import LeftOut, left_out_events
 from raftchaos.suites.planning.planner import ServiceOptions, plan_service
 from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.service_plan import ServicePlan
-from tests.support.service_maps import map_of_links, resolved_experiments, service_link
+from tests.support.service_maps import map_of_links, plan_of, resolved_experiments, service_link
 
 IDLE = service_link("shop", "db", idle_connections=1)
 
 
 def plan_for(*links: ServiceLink) -> ServicePlan:
-    return plan_service(map_of_links(*links), "shop", ServiceOptions(), {})
+    return plan_of(map_of_links(*links), "shop")
 
 
 def events_of(plan: ServicePlan) -> set[FaultKind]:

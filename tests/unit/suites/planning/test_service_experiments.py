@@ -4,6 +4,9 @@ import json
 from collections.abc import Sequence
 
 import pytest
+import yaml
+from raftchaos.cluster.state.seen_services import SeenService
+from tests.support.service_maps import mapped_service, plan_of, remembered
 from msgspec.structs import replace
 
 from raftchaos.common.node_selection import TargetRule
@@ -19,7 +22,7 @@ from raftchaos.probes.spec.resolved import ProbePhase, SourcePolicy
 from raftchaos.suites.planning.audit_load import audit_load
 from raftchaos.suites.planning.left_out_events import LeftOut, left_out_events
 from raftchaos.suites.planning.planner import ServiceOptions, plan_service
-from raftchaos.suites.planning.service_experiments import PlannedExperiment, find_dependencies, plan_experiments
+from raftchaos.suites.planning.service_experiments import PlannedExperiment, plan_experiments
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 
 APPLICATION = """
@@ -28,14 +31,15 @@ kind: Application
 metadata: {name: shop}
 spec: {baseUrl: "http://shop.example", requests: [{name: cart, path: /cart, expect: {maxLatencyMs: 1100}}]}
 """
+PAGES = yaml.safe_load(APPLICATION)["spec"]
 DATABASE = Dependency("db", "postgresql", "b")
 
 
-def service(nodes: str = "bc", kind: ServiceKind = ServiceKind.UNIT, name: str = "shop") -> MappedService:
+def service(nodes: str = "bc", kind: ServiceKind = ServiceKind.UNIT, name: str = "shop") -> SeenService:
     instances = tuple(
         ServiceInstance(node=node, addresses=(), container=f"shop-{number}") for number, node in enumerate(nodes, 1)
     )
-    return MappedService(name=name, kind=kind, aliases=(), instances=instances)
+    return remembered(MappedService(name=name, kind=kind, aliases=(), instances=instances))
 
 
 def link(name: str, protocol: str | None = None, kind: DependencyKind = DependencyKind.SERVICE) -> ServiceLink:
@@ -54,7 +58,7 @@ def link(name: str, protocol: str | None = None, kind: DependencyKind = Dependen
 
 
 def map_of(*links: ServiceLink) -> ServiceMap:
-    return ServiceMap(watched_seconds=5, services=(), links=links, nodes=(), missing_nodes=())
+    return ServiceMap(watched_seconds=5, services=(mapped_service("shop", "c"),), links=links, nodes=(), missing_nodes=())
 
 
 def planned(plan: ServicePlan, fault: FaultKind) -> PlannedExperiment:
@@ -70,7 +74,7 @@ def resolved(plan: ServicePlan) -> dict[str, ResolvedOrchestration]:
 
 @pytest.mark.parametrize("protocol", ["http", "redis", "postgresql", "mysql", "mongodb", "amqp", "kafka"])
 def test_each_protocol_gets_its_errors_after_the_milder_faults(protocol: str) -> None:
-    plan = ServicePlan(service(), [DATABASE._replace(protocol=protocol)], True, consents=frozenset(Consent))
+    plan = ServicePlan(service(), [DATABASE._replace(protocol=protocol)], PAGES, consents=frozenset(Consent))
     experiments = resolved(plan)
     expected = ["shop-db-slow", "shop-db-down", "shop-db-errors", "shop-instance-cut-off"]
     assert [name for name in experiments if name in expected] == expected
@@ -80,8 +84,8 @@ def test_each_protocol_gets_its_errors_after_the_milder_faults(protocol: str) ->
 
 def plan_for_ports(*protocols: str | None, http: Sequence[str] = ()) -> ServicePlan:
     """Return the plan for a dependency that has a link for each protocol."""
-    service_map = replace(map_of(*(link("db", protocol) for protocol in protocols)), services=(service("c"),))
-    return plan_service(service_map, "shop", ServiceOptions(http=http), {})._replace(has_application=True)
+    service_map = map_of(*(link("db", protocol) for protocol in protocols))
+    return plan_of(service_map, "shop", http=tuple(http))._replace(application=PAGES)
 
 
 @pytest.mark.parametrize("protocols", [["redis"], ["https"], [None], ["http", None], ["http", "redis"]])
@@ -113,14 +117,14 @@ def test_http_on_only_some_ports_gets_errors_under_a_consent() -> None:
 
 
 def test_only_the_given_consents_are_written_and_only_where_they_are_needed() -> None:
-    plan = ServicePlan(service(), [DATABASE], True, consents=frozenset({Consent.CLOSE_DATABASE_CONNECTIONS}))
+    plan = ServicePlan(service(), [DATABASE], PAGES, consents=frozenset({Consent.CLOSE_DATABASE_CONNECTIONS}))
     assert planned(plan, FaultKind.ERRORS).document["spec"]["safety"] == {"allow": ["closeDatabaseConnections"]}
     assert "safety" not in planned(plan, FaultKind.SLOW).document["spec"]
 
 
 @pytest.mark.parametrize("has_application", [False, True])
 def test_every_experiment_observes_the_service(has_application: bool) -> None:
-    plan = ServicePlan(service(), [DATABASE], has_application, consents=frozenset(Consent))
+    plan = ServicePlan(service(), [DATABASE], PAGES if has_application else None, consents=frozenset(Consent))
     for name, experiment in resolved(plan).items():
         probe, *pages = experiment.steady_state
         assert (probe.type, probe.parameters["service"]) == ("service", "shop")
@@ -133,57 +137,57 @@ def test_every_experiment_observes_the_service(has_application: bool) -> None:
     ("is_optional", "expected"), [(True, ["service shop", "errors", "cart"]), (False, ["no hang: cart"])]
 )
 def test_requests_may_fail_only_without_a_required_dependency(is_optional: bool, expected: list[str]) -> None:
-    plan = ServicePlan(service(), [DATABASE._replace(is_optional=is_optional)], True, objectives=["errors"])
+    plan = ServicePlan(service(), [DATABASE._replace(is_optional=is_optional)], PAGES, objectives=["errors"])
     probes = resolved(plan)["shop-db-down"].steady_state
     assert [probe.name for probe in probes if ProbePhase.CHAOS in probe.during] == expected
     assert [probe.name for probe in probes if ProbePhase.AFTER in probe.during] == ["service shop", "errors", "cart"]
 
 
 def test_the_instance_with_the_fault_is_probed_from_its_node() -> None:
-    plan = ServicePlan(service(), [DATABASE], True, instance_parameters={"url": "http://127.0.0.1:8000"})
+    plan = ServicePlan(service(), [DATABASE], PAGES, instance_parameters={"url": "http://127.0.0.1:8000"})
     *_, probe = resolved(plan)["shop-db-slow"].steady_state
     assert (probe.parameters["url"], probe.source_nodes) == ("http://127.0.0.1:8000/cart", SourcePolicy.TARGETS)
 
 
 def test_the_only_instance_is_not_cut_off() -> None:
-    assert list(plan_experiments(ServicePlan(service("b"), [], True))) == []
+    assert list(plan_experiments(ServicePlan(service("b"), [], PAGES))) == []
 
 
 def test_one_of_several_containers_on_a_node_is_cut_off() -> None:
-    (compose,) = resolved(ServicePlan(service("bb", ServiceKind.COMPOSE, "prod/shop"), [], True)).values()
+    (compose,) = resolved(ServicePlan(service("bb", ServiceKind.COMPOSE, "prod/shop"), [], PAGES)).values()
     assert compose.steps[0].faults[0].common.service == "shop-1"
-    (workload,) = resolved(ServicePlan(service("bb", ServiceKind.WORKLOAD, "prod/shop"), [], True)).values()
+    (workload,) = resolved(ServicePlan(service("bb", ServiceKind.WORKLOAD, "prod/shop"), [], PAGES)).values()
     assert [(rule.namespace, rule.count) for rule in workload.steps[0].pod_rules] == [("prod", 1)]
 
 
 def test_similar_and_long_names_give_different_experiments() -> None:
     names = ["a/b", "a-b", "[fd00::1]:80", "10.0.0.1:80", "x" * 70 + "1", "x" * 70 + "2"]
-    plan = ServicePlan(service("b"), [Dependency(name, None, "b") for name in names], True)
+    plan = ServicePlan(service("b"), [Dependency(name, None, "b") for name in names], PAGES)
     assert len(resolved(plan)) == len(list(plan_experiments(plan)))
 
 
 def test_each_other_server_that_listens_is_one_dependency() -> None:
     absent = link("10.0.0.1:1", kind=DependencyKind.NOT_LISTENING)
     service_map = map_of(link("shop"), link(OWN_SERVICE), absent, link("cache"), link("cache", "redis"))
-    assert find_dependencies(service_map, service()) == [Dependency("cache", "redis", "c")]
+    assert plan_of(service_map, "shop").dependencies == [Dependency("cache", "redis", "c")]
 
 
 @pytest.mark.parametrize("unit", ["db\a", "${db}", "db:99999", "@1", pytest.param("db" * 200, id="long name")])
 def test_a_dependency_gets_valid_experiments_whatever_its_unit_is_called(unit: str) -> None:
     cgroups = parse_cgroups(f"0::/system.slice/{unit}.service")
     name = name_service("postgres", cgroups, CgroupMembership(), NO_CONTAINERS).name
-    slow, *_ = resolved(ServicePlan(service(), [DATABASE._replace(name=name)], True)).values()
+    slow, *_ = resolved(ServicePlan(service(), [DATABASE._replace(name=name)], PAGES)).values()
     assert slow.steps[0].faults[0].common.dependency == name
 
 
 def test_an_experiment_gets_the_environment_of_its_dependency_if_its_node_has_none() -> None:
-    plan = ServicePlan(service("b"), [DATABASE._replace(server_nodes=("c",))], True, environments={"c": "prod"})
+    plan = ServicePlan(service("b"), [DATABASE._replace(server_nodes=("c",))], PAGES, environments={"c": "prod"})
     assert {experiment.environment for experiment in resolved(plan).values()} == {"prod"}
 
 
 def test_every_experiment_gets_the_audit() -> None:
-    write = HttpRequest("http://shop.example/orders", "POST", body="name={record}")
-    plan = ServicePlan(service(), [DATABASE], True, audit_load=audit_load(write, "/orders/{record}", None))
+    audit = {"url": "http://shop.example/orders", "method": "POST", "body": "name={record}", "read": "/orders/{record}"}
+    plan = ServicePlan(service(), [DATABASE], PAGES, audit_load=audit_load(audit, None))
     for experiment in resolved(plan).values():
         (load,) = experiment.load
         assert load.parameters.audit is not None
@@ -194,5 +198,5 @@ def test_every_experiment_gets_the_audit() -> None:
 @pytest.mark.parametrize(("host", "has_credentials"), [("shop.example", True), ("other.example", False)])
 def test_the_audit_sends_credentials_only_to_their_application(host: str, has_credentials: bool) -> None:
     spec = {"baseUrl": "https://shop.example", "headers": {"Token": {"valueFrom": "token"}}, "login": [{"path": "/"}]}
-    load = audit_load(HttpRequest(f"https://{host}/orders/{{record}}", "PUT"), "/orders", spec)
+    load = audit_load({"url": f"https://{host}/orders/{{record}}", "method": "PUT", "read": "/orders"}, spec)
     assert ("headers" in load, "login" in load) == (has_credentials, has_credentials)
