@@ -243,7 +243,9 @@ def _suite_notes(result: SuiteResult, added: Sequence[SystemPart]) -> Iterator[s
             yield f"`never` has {unknown.name}, which discovery has not seen{advice}"
     excluded = {each.service for each in result.view.left_out_services if each.reason in ("never", "skip")}
     before = _services(result.spec_before)
-    if idle := [name for name, fields in _services(result.spec).items() if name in excluded and fields != before.get(name)]:
+    if idle := [
+        name for name, fields in _services(result.spec).items() if name in excluded and fields != before.get(name)
+    ]:
         yield f"the options for {format_names(idle)} have no effect while `never` or `skip` has it"
     gaining = {part.service for part in added}
     plan = result.suite.plan

@@ -92,9 +92,10 @@ def convert(generated: GeneratedFolder, earlier: EarlierSuite, system: SeenSyste
             conversion.never.append(name)
     handled = {*excluded, *(system.full_name(service.name) for service in generated.services)}
     for part in known:
-        tested = {dependency for dependency, _ in places.get(part.service, ())}
-        if part.dependency is not None and part.service not in handled and part.dependency not in tested:
-            conversion.skip.append(CellSelector(part.service, part.dependency))
+        is_tested = any(dependency == part.dependency for dependency, _ in places.get(part.service, ()))
+        if part.dependency is None or part.service in handled or is_tested:
+            continue
+        conversion.skip.append(CellSelector(part.service, part.dependency))
     if _keeps_no_list(generated):
         conversion.skip.extend(
             CellSelector(service=seen.name, reason=_MAYBE_DELETED)

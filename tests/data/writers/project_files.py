@@ -1,27 +1,26 @@
 """Writes the files that users keep in their own repositories.
 
-`chaos` is the folder of `init --all`, in which a user has then edited one experiment, accepted the failure of another,
-and deleted a third. `accepted.yaml` is a scan's file of accepted findings. `expected.json` says what both hold.
+`chaos` has the suite of `init --all`, and the folder of `init --service`, in which a user has then edited one
+experiment, accepted the failure of another, and deleted a third. `accepted.yaml` is a scan's file of accepted findings.
+`expected.json` says what both hold.
 """
 
 import json
 from pathlib import Path
 from typing import Any
-from unittest import mock
 
 import msgspec
+import pytest
 import yaml
 from msgspec.structs import replace
 
-from raftchaos.cli.init import all_services
 from raftchaos.cli.main import main
 from raftchaos.cli.scan.files import write_accepted
 from raftchaos.experiments.validation.cell import ACCEPTED_ANNOTATION
 from raftchaos.scan.wording.accepted import with_findings
-from raftchaos.suites.planning.service_experiments import plan_experiments
+from tests.support.init_projects import Cluster
 from tests.support.scan_recordings import corpus
 from tests.support.scan_recordings.judgments import judge_recording
-from tests.support.service_maps import map_of_links
 
 
 def write_project_files(target: Path) -> None:
@@ -33,13 +32,11 @@ def write_project_files(target: Path) -> None:
 
 def _write_experiments(folder: Path) -> dict[str, Any]:
     # A real discovery would list the services of the machine that runs this.
-    with mock.patch.multiple(
-        all_services,
-        discover_services=lambda *_: map_of_links("shop cache"),
-        read_environments=lambda _: {},
-        accepted_experiments=lambda plan, *_: list(plan_experiments(plan)),
-    ):
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        Cluster(["shop cache"]).serve(monkeypatch)
         assert main(["init", str(folder), "--all", "--optional", "shop=cache", "--allow", "restartService"]) == 0
+        options = ["--optional", "cache", "--allow", "restartService"]
+        assert main(["init", str(folder / "shop"), "--service", "shop", *options]) == 0
     edited, accepted, deleted, *untouched = sorted(folder.glob("shop/experiments/*.yaml"))
     edited.write_text(edited.read_text() + "# Ask the shop's team before you run this.\n")
     acceptance = "No timeout yet."

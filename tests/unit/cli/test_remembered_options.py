@@ -19,26 +19,23 @@ from msgspec.structs import replace
 
 from raftchaos.cli.commands import dashboards, init
 from raftchaos.cli.init import all_services, service
-from raftchaos.cli.init.watch import Watch
 from raftchaos.cli.passwords import PASSWORD_VARIABLE
 from raftchaos.cli.remembered_options import NotKept, RememberingCommand, Setting, option_name
 from raftchaos.cluster.state_machine.commands import TrustAuthority
 from raftchaos.common.errors import Refused
 from raftchaos.common.system import portability
-from raftchaos.faults.results.service_map import ServiceMap
 from raftchaos.onboarding import application
-from raftchaos.suites.planning.service_experiments import plan_experiments
-from raftchaos.suites.planning.service_plan import ServicePlan
 from tests.support.cli import AsyncCliRunner, CliResult
 from tests.support.fakes.fake_peer import ServedPeers
-from tests.support.service_maps import map_of_links, watch_of
+from tests.support.init_projects import Cluster
+from tests.support.service_maps import map_of_links
 from tests.support.services.order_service import API_TOKEN, PASSWORD, USER, order_service
 
 COMMANDS: Final = {"init": init.command, "export": dashboards.export_command}
 SCAN: Final = "init --force --url ORIGIN/login"
 SERVICE: Final = "init --force --service shop --allow restartDependency"
 PAGES: Final = f"{SERVICE} --url ORIGIN/login"
-ALL: Final = "init --force --all"
+ALL: Final = "init --all"
 APPLICATION_EXAMPLES: Final = [
     "--url 'POST ORIGIN/notes text=a' --status 4xx",
     "--header 'X-Tenant: a'",
@@ -68,14 +65,18 @@ INIT_EXAMPLES: Final = [
     (ALL, "--optional db"),
     (ALL, "--optional shop=db"),
     (ALL, f"--audit shop={AUDIT}"),
-    *((command, example) for command in (SERVICE, ALL) for example in ("--seconds 7", "--outage-seconds 9")),
+    (ALL, "--http shop=db"),
+    (ALL, "--restart-command shop=db restart-db"),
+    (ALL, "--dns-name shop=db db.example"),
+    *((f"{ALL} --url shop=ORIGIN/login", example) for example in APPLICATION_EXAMPLES[1:]),
+    (SERVICE, "--seconds 7"),
+    *((command, "--outage-seconds 9") for command in (SERVICE, ALL)),
 ]
 """Each is a command, and settings that change its result."""
 GROUP: Final = grp.getgrgid(os.getegid()).gr_name
 EXPORT_EXAMPLES: Final = [f"--group {GROUP}", "--dns-name peers.example:7480", "--runbooks https://wiki.example/a.md"]
 CONSENT_EXAMPLES: Final = [
     ("init --force --service shop", "--allow restartDependency"),
-    (ALL, "--allow restartDependency"),
     (f"{SCAN} --openapi api.json", "--allow-writes"),
     (f"{SCAN} --compose shop", "--allow-host db.example"),
     (f"{SCAN} --compose shop", "--allow-traffic mail.example:25"),
@@ -107,8 +108,7 @@ class Project:
 
     raftchaos: Callable[..., CliResult]
     origin: str
-    service_map: ServiceMap = field(default_factory=lambda: map_of_links("shop db"))
-    watched_seconds: int | None = None
+    cluster: Cluster = field(default_factory=Cluster)
 
     def run(self, command: str, code: int = 0) -> CliResult:
         result = self.raftchaos(*shlex.split(command.replace("ORIGIN", self.origin)))
@@ -122,15 +122,11 @@ class Project:
         files = described_files(Path("chaos"))
         if "application.yaml" not in str(files.values()):  # A file that nothing uses has no effect.
             files = {file: content for file, content in files.items() if file.name != "application.yaml"}
-        return self.watched_seconds, files
+        return self.cluster.watched_seconds, files
 
     def experiment(self, name: str = "slow") -> str:
         (file,) = Path("chaos").rglob(f"*-shop-db-{name}.yaml")
         return file.read_text()
-
-    def discover(self, _peers: str, seconds: int, _drafts: object) -> Watch:
-        self.watched_seconds = seconds
-        return watch_of(self.service_map)
 
 
 @pytest.fixture
@@ -147,9 +143,7 @@ def project(raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(init, "plan_from_arguments", stop_before_scan)
     with order_service() as server:
         project = Project(raftchaos, server.url)
-        monkeypatch.setattr(service, "accepted_experiments", lambda plan, *_: list(plan_experiments(plan)))
-        for command in (all_services, service):
-            monkeypatch.setattr(command, "watch_system", project.discover)
+        project.cluster.serve(monkeypatch)
         yield project
 
 
@@ -178,7 +172,7 @@ def test_a_setting_of_init_applies_until_it_is_forgotten(
     if "--openapi" not in example:  # Only the password of a document is not stored.
         monkeypatch.delenv(PASSWORD_VARIABLE)
     assert project.outcome(command) == given
-    assert project.outcome(command.replace(" --url ORIGIN/login", "")) == given
+    assert project.outcome(re.sub(" --url (shop=)?ORIGIN/login", "", command)) == given
     assert project.outcome(f"{command} {forgetting(example)}") == without
     assert project.outcome(command) == without
 
@@ -271,12 +265,6 @@ def test_the_settings_that_depend_on_a_forgotten_one_are_named(project: Project,
     assert project.outcome(f"{SCAN} --forget {forgotten} {' '.join(advice)}") == without
 
 
-def test_the_end_of_a_consent_is_not_claimed_for_the_users_suite(project: Project) -> None:
-    project.run(f"{ALL} --allow restartService")
-    assert "still restarts a broken service" in project.run(ALL).err
-    assert "still restarts" not in project.run(ALL).err
-
-
 @pytest.mark.parametrize("credential", [f"--header 'Authorization: Bearer {API_TOKEN}'", f"--user {USER}"])
 def test_a_missing_secret_is_asked_for_only_to_change_the_application(
     project: Project, monkeypatch: pytest.MonkeyPatch, credential: str
@@ -296,31 +284,30 @@ def test_a_stored_secret_is_not_sent_to_another_address(project: Project) -> Non
     assert "--forget header" in result.err
 
 
-def test_a_service_has_its_settings_under_every_name_and_in_both_forms(project: Project) -> None:
-    services = [replace(each, aliases=(f"{each.name}.service",)) for each in project.service_map.services]
-    project.service_map = replace(project.service_map, services=tuple(services))
-    project.run(f"{ALL} --optional shop=db --url shop=ORIGIN/login")
-    project.run(f"init chaos/shop --force --service shop.service --audit {AUDIT}")
-    project.run(f"{ALL} --url shop.service=ORIGIN/login?page=2")
+def test_a_service_has_its_settings_under_every_name(project: Project) -> None:
+    service_map = map_of_links("shop db")
+    services = [replace(each, aliases=(f"{each.name}.service",)) for each in service_map.services]
+    project.cluster.service_map = replace(service_map, services=tuple(services))
+    project.run(f"{PAGES} --optional db")
+    project.run(f"init --force --service shop.service --audit {AUDIT} --url ORIGIN/login?page=2")
     assert ("keep working" in project.experiment(), "audited jobs" in project.experiment()) == (True, True)
-    assert len(application.read_application_spec(Path("chaos/shop/application.yaml"))["requests"]) == 2
+    assert len(application.read_application_spec(Path("chaos/application.yaml"))["requests"]) == 2
 
 
 def test_an_earlier_setting_outlasts_a_run_in_which_its_dependency_is_idle(project: Project) -> None:
     project.run(f"{SERVICE} --optional db")
-    project.service_map = map_of_links("shop cache")
+    project.cluster.service_map = map_of_links("shop cache")
     project.run(SERVICE)
-    project.service_map = map_of_links("shop db")
+    project.cluster.service_map = map_of_links("shop db")
     project.run(SERVICE)
     assert "keep working" in project.experiment()
 
 
-@pytest.mark.parametrize("command", [ALL, "init chaos/shop --force --service shop"])
 @pytest.mark.parametrize("folder", RELEASED_PROJECTS, ids=lambda folder: folder.parts[-3])
-def test_a_folder_of_a_release_keeps_its_settings(project: Project, folder: Path, command: str) -> None:
+def test_a_folder_of_a_release_keeps_its_settings(project: Project, folder: Path) -> None:
     shutil.copytree(folder, "chaos")
-    project.service_map = map_of_links("shop cache")
-    project.run(command)
+    project.cluster.service_map = map_of_links("shop cache")
+    project.run("init chaos/shop --force --service shop")
     assert "keep working" in Path("chaos/shop/experiments/1-shop-cache-slow.yaml").read_text()
 
 
@@ -349,18 +336,19 @@ def test_all_entries_that_0_5_has_stored_still_apply(project: Project) -> None:
     assert project.outcome(PAGES) == given
 
 
+@pytest.mark.parametrize(("first", "later"), [(PAGES, SERVICE), (f"{ALL} --url shop=ORIGIN/login", ALL)])
 def test_a_kept_application_keeps_the_address_of_its_instance(
-    project: Project, monkeypatch: pytest.MonkeyPatch
+    project: Project, monkeypatch: pytest.MonkeyPatch, first: str, later: str
 ) -> None:
-    async def find_instance(plan: ServicePlan, _draft: object) -> ServicePlan:
-        return plan._replace(instance_parameters={"url": "http://127.0.0.1:81", "headers": {"Host": "shop"}})
+    async def find_instance(*_: object) -> object:
+        return {"url": "http://127.0.0.1:81", "headers": {"Host": "shop"}}
 
     with monkeypatch.context() as patch:
-        patch.setattr(all_services, "with_instance_parameters", find_instance)
-        project.run(f"{ALL} --url shop=ORIGIN/login")
-    for command in (f"{ALL} --optional db", "init chaos/shop --force --service shop"):
-        project.run(command)
-        assert "127.0.0.1:81" in project.experiment()
+        for command in (all_services, service):
+            patch.setattr(command, "find_instance_parameters", find_instance)
+        project.run(first)
+    project.run(f"{later} --optional db")
+    assert "127.0.0.1:81" in str(described_files(Path("chaos")))
 
 
 def test_a_saved_command_that_others_can_change_is_not_started(project: Project) -> None:

@@ -1,7 +1,6 @@
 """Tests of the command `raftchaos init --service`, and of its notes."""
 
 import re
-import shutil
 from collections.abc import Callable
 from pathlib import Path
 
@@ -9,7 +8,6 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.cli.files import read_documents, suite_of
-from raftchaos.cli.init import all_services as init_all
 from raftchaos.cli.init import service as init_service
 from raftchaos.cli.init.service import (
     accepted_experiments,
@@ -18,8 +16,8 @@ from raftchaos.cli.init.service import (
     plan_notes,
     restart_and_address_notes,
 )
+from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.common.network.tcp_address import TcpAddress
-from raftchaos.common.system.generated_files import MANIFEST_NAME
 from raftchaos.experiments.cells import FaultKind
 from raftchaos.experiments.validation.loader import parse_suite
 from raftchaos.faults.results.inventory import ServiceKind
@@ -27,14 +25,13 @@ from raftchaos.faults.results.service_map import MappedService, ServiceInstance,
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.project_files import write_files
 from raftchaos.suites.planning.dry_runs import DryRunResult, RefusedExperiment
-from raftchaos.suites.planning.experiment_files import signature, write_experiments
+from raftchaos.suites.planning.experiment_files import signature
 from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 from raftchaos.suites.report.matrix_text import EVENT_LABELS
 from raftchaos.verdicts.results.tasks import RefusalView
 from tests.support.cli import CliResult
 from tests.support.service_maps import APPLICATION, map_of_links, remembered, watch_of
-from raftchaos.cluster.state.seen_services import SeenService
 
 NO_LINKS = ServiceMap(watched_seconds=5, services=(), links=(), nodes=(), missing_nodes=())
 DATABASE = Dependency("db", "postgresql", "b")

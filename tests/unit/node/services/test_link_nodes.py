@@ -8,12 +8,12 @@ from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.node.services.link_nodes import has_choice_of_nodes, with_link_nodes
 from raftchaos.node.services.service_lookup import with_probe_nodes
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
-from tests.support.service_maps import map_of_links, mapped_service, resolved_experiments, service_link
+from tests.support.service_maps import APPLICATION, map_of_links, resolved_experiments, seen_service, service_link
 
 PLAN = ServicePlan(
-    mapped_service("shop", "ab"),
+    seen_service("shop", "ab"),
     [Dependency("db", None, "a", kind=ServiceKind.UNIT), Dependency("10.0.0.9:1", None, "a", restart_command=("go",))],
-    has_application=True,
+    application=APPLICATION,
     consents=frozenset({Consent.RESTART_DEPENDENCY}),
     instance_parameters={"url": "http://127.0.0.1:8000"},
 )

@@ -6,13 +6,12 @@ import pytest
 
 from raftchaos.experiments.cells import FaultKind
 from raftchaos.experiments.validation.loader import load_files, resolve
-from raftchaos.faults.results.inventory import ServiceKind
-from tests.support.service_maps import seen_service
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.suites.planning.left_out_events import LeftOut, left_out_events
 from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
+from tests.support.service_maps import seen_service
 
 SHOP = seen_service("shop")
 CONSENTS = frozenset({Consent.CLOSE_DATABASE_CONNECTIONS})

@@ -1,7 +1,6 @@
 """Tests of when `raftchaos init --service` writes a start during an outage or a failure of DNS."""
 
 import json
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
@@ -10,11 +9,11 @@ from raftchaos.experiments.cells import FaultKind
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import load_files, resolve
 from raftchaos.faults.results.inventory import ServiceKind
-from tests.support.service_maps import seen_service
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
+from tests.support.service_maps import seen_service
 
 SHOP = seen_service("shop")
 CACHE = Dependency("cache", "redis", "a", is_optional=True)

@@ -6,12 +6,11 @@ from typing import Any
 import pytest
 
 from raftchaos.common.errors import NodeTooSlow, Refused
-from raftchaos.faults.results.inventory import ServiceKind
-from tests.support.service_maps import seen_service
 from raftchaos.suites.planning.dry_runs import DryRunResult, try_experiments
 from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 from raftchaos.verdicts.results.tasks import RefusalView
+from tests.support.service_maps import seen_service
 
 pytestmark = pytest.mark.usefixtures("virtual_clock")
 

@@ -7,7 +7,17 @@ import pytest
 
 from raftchaos.common.errors import Conflict
 from raftchaos.onboarding.project_files import write_files
-from raftchaos.suites.planning.experiment_files import check_application_owner, set_aside, signature, signed_files
+from raftchaos.suites.planning.experiment_files import (
+    check_application_owner,
+    read_acceptance,
+    set_aside,
+    signature,
+    signed_files,
+    write_experiments,
+)
+from raftchaos.suites.planning.service_experiments import plan_experiments
+from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
+from tests.support.service_maps import seen_service
 
 SPEC = "spec: {application: ../application.yaml}\n"
 
@@ -38,3 +48,34 @@ def test_only_its_own_service_replaces_an_application(tmp_path: Path, experiment
     check_application_owner(tmp_path / "application.yaml", "shop")
     with pytest.raises(Conflict, match="other experiments"):
         check_application_owner(tmp_path / "application.yaml", "mail")
+
+
+def write_shop(folder: Path, objective: str = "errors") -> list[Path]:
+    plan = ServicePlan(seen_service("shop", "ab"), [Dependency("db", None, "a")], objectives=[objective])
+    return write_experiments(folder, "shop", list(plan_experiments(plan)), {}, force=True).written
+
+
+def test_a_replaced_file_keeps_its_acceptance(tmp_path: Path) -> None:
+    file, other_file, *_ = write_shop(tmp_path)
+    file.write_text(file.read_text().replace("  annotations:\n", "  annotations:\n    raftchaos.io/accepted: known\n"))
+    assert file in write_shop(tmp_path, "latency")
+    assert (read_acceptance(file), read_acceptance(other_file)) == ("known", None)
+    assert "objective: latency" in file.read_text()
+
+
+def test_force_keeps_edits_and_deletions(tmp_path: Path) -> None:
+    edited, deleted, *unchanged = write_shop(tmp_path)
+    text = edited.read_text().replace("spec:\n", "spec:\n  safety: {requireApproval: true}\n")
+    edited.write_text(text)
+    deleted.unlink()
+    for objective in ("latency", "saturation"):
+        assert write_shop(tmp_path, objective) == unchanged
+        assert sorted(tmp_path.glob("experiments/*.yaml")) == sorted([edited, *unchanged])
+        assert edited.read_text() == text
+        assert f"objective: {objective}" in Path(f"{edited}.generated").read_text()
+
+
+def test_deleting_all_experiments_starts_over(tmp_path: Path) -> None:
+    files = write_shop(tmp_path)
+    shutil.rmtree(tmp_path / "experiments")
+    assert write_shop(tmp_path) == files

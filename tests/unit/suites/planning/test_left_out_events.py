@@ -4,7 +4,6 @@ from raftchaos.experiments.cells import FaultKind
 from raftchaos.faults.results.service_map import ServiceLink
 from raftchaos.suites.planning.estimate import estimate_seconds
 from raftchaos.suites.planning.left_out_events import LeftOut, left_out_events
-from raftchaos.suites.planning.planner import ServiceOptions, plan_service
 from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.service_plan import ServicePlan
 from tests.support.service_maps import map_of_links, plan_of, resolved_experiments, service_link

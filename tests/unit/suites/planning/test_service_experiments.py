@@ -5,10 +5,8 @@ from collections.abc import Sequence
 
 import pytest
 import yaml
-from raftchaos.cluster.state.seen_services import SeenService
-from tests.support.service_maps import mapped_service, plan_of, remembered
-from msgspec.structs import replace
 
+from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.experiments.cells import FaultKind
 from raftchaos.experiments.resolved import AssertionKind, ResolvedOrchestration
@@ -17,13 +15,12 @@ from raftchaos.faults.discovery.naming import NO_CONTAINERS, CgroupMembership, n
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceInstance, ServiceLink, ServiceMap
 from raftchaos.faults.spec.traffic_access import Consent
-from raftchaos.onboarding.http_request import HttpRequest
 from raftchaos.probes.spec.resolved import ProbePhase, SourcePolicy
 from raftchaos.suites.planning.audit_load import audit_load
 from raftchaos.suites.planning.left_out_events import LeftOut, left_out_events
-from raftchaos.suites.planning.planner import ServiceOptions, plan_service
 from raftchaos.suites.planning.service_experiments import PlannedExperiment, plan_experiments
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
+from tests.support.service_maps import mapped_service, plan_of, remembered
 
 APPLICATION = """
 apiVersion: raftchaos.io/v1
@@ -58,7 +55,9 @@ def link(name: str, protocol: str | None = None, kind: DependencyKind = Dependen
 
 
 def map_of(*links: ServiceLink) -> ServiceMap:
-    return ServiceMap(watched_seconds=5, services=(mapped_service("shop", "c"),), links=links, nodes=(), missing_nodes=())
+    return ServiceMap(
+        watched_seconds=5, services=(mapped_service("shop", "c"),), links=links, nodes=(), missing_nodes=()
+    )
 
 
 def planned(plan: ServicePlan, fault: FaultKind) -> PlannedExperiment:

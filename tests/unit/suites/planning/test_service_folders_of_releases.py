@@ -9,12 +9,12 @@ import pytest
 
 from raftchaos.experiments.files.folder import read_folder
 from raftchaos.experiments.files.loading import load_user_files
-from raftchaos.experiments.suites import SystemPart
 from raftchaos.experiments.validation.loader import parse_suite
 from raftchaos.onboarding.project_files import project_files
-from raftchaos.suites.planning.service_folders import read_earlier_services
+from raftchaos.suites.planning.comparison import find_untested
 from raftchaos.suites.planning.suite_document import folder_suite
 from tests.support.earlier_directories import DATA, releases_with
+from tests.support.service_maps import NOW_MS, map_of_links, seen_system
 
 pytestmark = pytest.mark.parametrize("release", releases_with("project"))
 
@@ -33,13 +33,9 @@ def test_the_folder_is_a_valid_suite(release: str) -> None:
     suite = parse_suite(folder_suite(folder, documents), "request").suite
     acceptances = {experiment.name: experiment.cell.acceptance for experiment in suite.experiments}
     assert acceptances == expected_of(release)["acceptances"]
-    assert {SystemPart("shop"), SystemPart("shop", "cache")} <= set(suite.known)
+    assert suite.covers_system
+    assert find_untested(suite, seen_system(map_of_links("shop cache")), NOW_MS) == []
     assert suite.may_restart_services
-
-
-def test_init_knows_the_service_and_its_links(release: str) -> None:
-    shop = read_earlier_services(DATA / release / "project" / "chaos", ["shop"], force=True)["shop"]
-    assert shop.tested_dependencies == shop.listed_dependencies == {"cache"}
 
 
 def test_only_the_files_that_the_user_has_changed_are_kept(tmp_path: Path, release: str) -> None:
