@@ -97,10 +97,9 @@ def convert(generated: GeneratedFolder, earlier: EarlierSuite, system: SeenSyste
             continue
         conversion.skip.append(CellSelector(part.service, part.dependency))
     if _keeps_no_list(generated):
+        testable = [each for each in current_services(system, now_ms) if find_omission(each, system, now_ms) is None]
         conversion.skip.extend(
-            CellSelector(service=seen.name, reason=_MAYBE_DELETED)
-            for seen in current_services(system, now_ms)
-            if seen.name not in places and find_omission(seen, system, now_ms) is None
+            CellSelector(each.name, reason=_MAYBE_DELETED) for each in testable if each.name not in places
         )
     return conversion
 

@@ -122,7 +122,7 @@ def test_a_repetition_adds_what_is_new_and_keeps_every_edit(project: Project, ma
 @pytest.mark.parametrize("name", ["nightly.yml", "suite.json"])
 def test_a_suite_is_extended_in_whichever_file_it_is(project: Project, name: str) -> None:
     project.folder.mkdir()
-    document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosSuite", "metadata": {"name": "nightly"}}
+    document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosSuite", "metadata": {"name": "nightly"}, "spec": {}}
     (project.folder / name).write_text(json.dumps(document) if name.endswith("json") else yaml.safe_dump(document))
     project.init()
     assert list(project.contents()) == [name]
@@ -270,12 +270,12 @@ def test_the_options_go_into_the_file_and_stay(project: Project) -> None:
 def test_a_later_url_keeps_the_audit_and_the_edits_of_the_application(project: Project, origin: str) -> None:
     project.init(f"{AUDIT} --url shop={origin}/login --max-latency-ms 700")
     project.edit("maxLatencyMs: 700}}", "maxLatencyMs: 5000}}  # slow on Mondays")
-    project.edit("        requests:\n", "        sessionSeconds: 60\n        requests:\n")
+    project.edit("        requests:\n", "        description: Ours\n        requests:\n")
     project.init("--url shop=/login?page=2")
     project.init(f"--header 'shop=Authorization: Bearer {API_TOKEN}'")
     application = project.spec()["services"]["shop"]["application"]
     assert [request["path"] for request in application["requests"]] == ["/login", "/login?page=2"]
-    assert (application["sessionSeconds"], list(application["headers"])) == (60, ["Authorization"])
+    assert (application["description"], list(application["headers"])) == ("Ours", ["Authorization"])
     assert "maxLatencyMs: 5000}}  # slow on Mondays" in project.file.read_text()
     assert API_TOKEN not in project.file.read_text()
     assert project.planned_spec("shop-db-short-outage")["load"][0]["audit"]
