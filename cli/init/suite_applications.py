@@ -88,6 +88,8 @@ def _options_of(spec: Json, secrets: Path, *, forgets_user: bool) -> Options:
     """Return the options that describe an application."""
     options: Options = {"url": request_options(spec), "header": header_options(spec), **login_options(spec)}
     options |= select(criteria_options(spec), ["status"])
+    if forgets_user:
+        options.pop("login", None)  # The form is of no use without the user.
     if forgets_user and "login" not in spec and StoredSecrets(secrets, origin_of(spec["baseUrl"])).password(spec):
         options["header"] = [header for header in options["header"] if not header.startswith("Authorization:")]
         options["user"] = "the user of Basic authentication"

@@ -221,10 +221,10 @@ def _division_lines(result: SuiteResult) -> Iterator[str]:
     if elsewhere := result.unlisted.elsewhere:
         suites = format_names(sorted(set(elsewhere.values())))
         yield f"Left out, because a saved suite has them ({suites}): {format_names(list(elsewhere))}."
-    if result.unlisted.overflow:
+    if overflow := result.unlisted.overflow:
         yield (
             f"A suite holds at most {MAX_SUITE_CELLS:,} cells, so this one has no room for "
-            f"{_count(len(result.unlisted.overflow), 'service')}: {format_names(result.unlisted.overflow)}. Save it, and then run "
+            f"{_count(len(overflow), 'service')}: {format_names(overflow)}. Save it, and then run "
             "`raftchaos init --all` in a further folder beside it, which takes only what no saved suite has."
         )
 

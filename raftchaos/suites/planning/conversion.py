@@ -123,8 +123,9 @@ def _known_parts(generated: GeneratedFolder, tested: Iterable[str], system: Seen
     full_parts = []
     for part in parts:
         name = system.full_name(part.service)
-        for service in [name] if name in names else names_by_folder.get(sanitize_name(name), [name]):
-            full_parts.append(SystemPart(service, part.dependency and system.full_name(part.dependency)))
+        services = [name] if name in names else names_by_folder.get(sanitize_name(name), [name])
+        dependency = part.dependency and system.full_name(part.dependency)
+        full_parts += [SystemPart(service, dependency) for service in services]
     return list(dict.fromkeys(full_parts))
 
 
