@@ -217,8 +217,16 @@ def _experiment(plan: ServicePlan, position: CellPosition, spec: Json) -> Planne
     namespace = {"namespace": plan.namespace} if plan.namespace else {}
     name = experiment_name(position, plan.other_dependencies.union(each.name for each in plan.dependencies))
     metadata = {"name": name, **namespace, "annotations": position.to_annotations()}
-    document = {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", "metadata": metadata, "spec": spec}
-    return PlannedExperiment(position, document)
+    document = {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", "metadata": metadata}
+    return PlannedExperiment(position, {**document, "spec": _with_deadline(spec)})
+
+
+def _with_deadline(spec: Json) -> Json:
+    """Return a spec with a longer deadline if its faults would take most of the usual one."""
+    fault_seconds = sum(step["durationSeconds"] for step in spec["steps"])
+    if fault_seconds <= limits.DEFAULT_DEADLINE / 2:
+        return spec
+    return {**spec, "safety": {**spec.get("safety", {}), "deadlineSeconds": 2 * fault_seconds}}
 
 
 def experiment_file_name(position: CellPosition, name: str) -> str:

@@ -10,6 +10,7 @@ from typing import Any, Final
 import pytest
 import yaml
 
+from raftchaos.suites.planning.suite_document import new_suite
 from tests.support.host.running_system import (
     RunningSystem,
     kill_peer,
@@ -36,8 +37,8 @@ def query(host: Host, command: str) -> Any:
 
 
 def write_suite(host: Host) -> None:
-    """Reduce what `init --all` writes to three short cells, and schedule them for a moment from now."""
-    host.run("raftchaos init --all")
+    """Reduce what `init --service` writes to three short cells, and schedule them for a moment from now."""
+    host.run("raftchaos init chaos/shop --service shop")
     folder = host.folder / "chaos"
     files = {file.stem.partition("-")[2]: file for file in (folder / "shop").rglob("?-shop-*.yaml")}
     for name in files.keys() - {CELL_BEFORE_MOVE, *CELLS_AFTER_MOVE}:
@@ -47,7 +48,7 @@ def write_suite(host: Host) -> None:
     interlude = orchestration("parallel", [{**delay, "parameters": parameters}], {"names": ["a"]})
     interlude["metadata"]["name"] = INTERLUDE
     files[CELL_BEFORE_MOVE].with_stem(f"1-{INTERLUDE}").write_text(json.dumps(interlude))
-    suite = yaml.safe_load((folder / "suite.yaml").read_text())
+    suite = new_suite("chaos", ())
     start = datetime.now(UTC) + timedelta(seconds=20)
     suite["spec"] = {"schedule": {"at": f"{start:%Y-%m-%dT%H:%M:%S}", "runDespiteWarnings": True}}
     (folder / "suite.yaml").write_text(yaml.safe_dump(suite))

@@ -123,14 +123,17 @@ def test_an_objective_can_be_the_steady_state(tmp_path: Path) -> None:
         assert [cell["outcome"] for cell in cells.values()] == ["survived", "degradedAndRecovered"], cells
 
 
-def test_init_writes_the_experiments_of_all_services(tmp_path: Path) -> None:
+def test_init_writes_the_suite_of_all_services(tmp_path: Path) -> None:
     with running_system(tmp_path) as system:
         start_clients(system)
         result = json.loads(system.a.run("raftchaos init --all -o json 2> /dev/null"))
         links = {(position["service"], position["dependency"]) for position in result["experiments"]}
         assert links >= {("shop", "postgres"), ("shop", "redis-server"), ("shop", "rates")}
-        assert {service for service, _ in links} == {"shop"}
-        assert result["leftOut"]["refused"] == ["nginx"]  # It shares its user and its cgroup with the peer.
+        assert {service for service, _ in links} == {"shop", "nginx"}
         assert result["leftOut"]["raftchaos"] == ["raftchaos"]
-        system.a.run("raftchaos validate chaos")
-        assert "Kept the experiments" in system.a.run("raftchaos init --all")
+        system.a.run("raftchaos validate chaos", "raftchaos suite save chaos")
+        assert "Kept chaos/suite.yaml" in system.a.run("raftchaos init --all")
+        system.a.run("echo '  never: [postgres]' >> chaos/suite.yaml")
+        refusal = system.a.attempt("raftchaos init --all")
+        assert (refusal.exit_code, "shop-postgres-slow" in refusal.output) == (5, True), refusal.output
+        system.a.run("raftchaos suite save chaos --replace", "raftchaos init --all")
