@@ -181,9 +181,9 @@ async def test_the_end_of_a_suite_run_is_sent_with_its_summary(tmp_path: Path) -
         await slack(tmp_path, receiver.url).send(suite_notice(1), WEEKLY_RUN)
     webhook_payload, slack_payload = receiver.bodies
     run = webhook_payload["suiteRun"]
-    assert (run["passedShare"], run["counts"]["failed"], run["failures"][0]["harm"]) == (17 / 25, 5, "lostWrites")
+    assert (run["passedShare"], run["counts"]["failed"], run["failures"][0]["harm"]) == (17 / 24, 5, "lostWrites")
     assert run["untested"] == [{"service": "api", "dependency": "minio"}]
-    assert "verdict failed. 17 of 25 applicable cells passed" in webhook_payload["text"]
+    assert "verdict failed. 17 of 24 applicable cells passed" in webhook_payload["text"]
     lines = slack_payload["text"].splitlines()
     assert lines[0] == webhook_payload["text"]
     worst = lines.index("Failures, the most harmful first:") + 1
