@@ -29,7 +29,7 @@ lazy from raftchaos.cli.signals import cancel_on_signal
 lazy from raftchaos.cli.tasks.current_run import current_run
 lazy from raftchaos.cli.tasks.runner import WaitTimeoutError
 lazy from raftchaos.cli.tasks.suite_output import present_partial_results, present_results
-lazy from raftchaos.cli.tasks.suite_plans import find_cell
+lazy from raftchaos.cli.tasks.suite_plans import current_plan, find_cell
 lazy from raftchaos.cli.tasks.suite_watcher import SuiteResults, SuiteWatcher
 lazy from raftchaos.cli.views.reverts import revert_exit_code, revert_parts
 lazy from raftchaos.client.api_client import Client
@@ -118,7 +118,7 @@ def plan_(source: str, words: tuple[str, ...], settings: tuple[str, ...], peers:
 
     The suite is a folder or a file if one has that path, and otherwise a saved suite. The list also says what is left
     out, and why. A printed experiment can run by itself. In the suite's folder, it replaces the planned cell, so you
-    can edit it. Nothing is changed or injected.
+    can edit it. Nothing is saved or injected.
 
     \b
     Examples:
@@ -129,7 +129,7 @@ def plan_(source: str, words: tuple[str, ...], settings: tuple[str, ...], peers:
     suite = _read_suite_or_name(source, settings)
 
     async def fetch(client: Client) -> SuitePlanView:
-        plan = await client.plan_suite(suite)
+        plan = await current_plan(client, suite)
         return await client.plan_suite(suite, cell=find_cell(plan, words).experiment) if words else plan
 
     plan = call_peer(peers, fetch)

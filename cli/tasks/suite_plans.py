@@ -17,11 +17,23 @@ from raftchaos.suites.report.plan_view import plan_view
 _LIST_HINT = "without those words, this command lists the cells, and says why others are left out"
 
 
+async def current_plan(client: Client, suite: str | Mapping[str, Any]) -> SuitePlanView:
+    """Return the plan of a saved suite, or the one that a document would have if it were saved or run now.
+
+    Like those, this lets the nodes watch first if the document names a service that they have never seen.
+    """
+    plan = await client.plan_suite(suite)
+    if isinstance(suite, str) or not any(unknown.field in ("services", "never") for unknown in plan.unknown_names):
+        return plan
+    await client.watch_services()
+    return await client.plan_suite(suite)
+
+
 async def preview_plan(client: Client, document: Mapping[str, Any]) -> SuitePlanView:
     """Return the plan of a suite for a dry run, which a viewer may do if all cells are written out in the document."""
     spec = document["spec"]
     if spec.get("services") is not None or any(map(spec.get, ("never", "skip", "accepted", "savedExperiments"))):
-        return await client.plan_suite(document)
+        return await current_plan(client, document)
     return plan_view(parse_suite(document, "the suite").suite, {}, {}, int(time.time() * 1000))
 
 

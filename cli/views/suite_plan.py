@@ -109,8 +109,8 @@ def _gap_parts(plan: SuitePlanView, max_names: int) -> list[RenderableType]:
         parts.append(f"[yellow]Untested:[/] {names}. `raftchaos init --all` adds them; `never` or `skip` spares them.")
     protections = [unknown for unknown in plan.unknown_names if unknown.field in ("never", "skip")]
     for unknown in protections:
-        warning = escape(f"`{unknown.field}` spares nothing with {_with_suggestion(unknown)}")
-        parts.append(f"[bold red]{warning}[/], because discovery has never seen that name.")
+        warning = escape(f"`{unknown.field}` has {_with_suggestion(unknown)}, which discovery has never seen.")
+        parts.append(f"[bold red]{warning}[/] A misspelled name spares nothing.")
     if others := list(dict.fromkeys(_with_suggestion(each) for each in plan.unknown_names if each not in protections)):
         parts.append(f"[yellow]Discovery has never seen:[/] {escape(_shorten(others, _MAX_ROWS))}.")
     if plan.refusal is not None:

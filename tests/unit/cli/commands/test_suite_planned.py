@@ -45,7 +45,7 @@ async def test_saving_says_what_gets_faults_and_what_is_missing(ask: AsyncCliRun
         "A full pass over 8 cells",
         "So it takes about 3 runs",
         "Untested: billing, nginx, shop → billing.",
-        "`never` spares nothing with biling (did you mean billing?)",
+        "`never` has biling (did you mean billing?)",
         "Next: ",
     ):
         assert words in result.out
@@ -104,8 +104,7 @@ async def test_words_that_name_no_cell(ask: AsyncCliRunner, folder: Path, words:
     assert (result.code, message in result.err) == (2, True), result.err
 
 
-async def test_the_plan_says_why_events_are_left_out(served: ServedPeers, ask: AsyncCliRunner, folder: Path) -> None:
-    await served.client.watch_services(1)
+async def test_the_plan_says_why_events_are_left_out(ask: AsyncCliRunner, folder: Path) -> None:
     write_suite(folder, services=SHOP, never="billing", allow="restartDependency", skip=[{"event": "slow"}])
     listing = (await ask("suite", "plan", str(folder))).out
     assert "shop-cache-restart" in listing
@@ -132,7 +131,8 @@ async def test_only_the_suite_file_brings_the_planned_cells(
 
 
 async def test_a_dry_run_finds_a_window_without_room(served: ServedPeers, ask: AsyncCliRunner, folder: Path) -> None:
-    assert (await ask("run", str(folder), "--dry-run")).code == 0
+    first = await ask("run", str(folder), "--dry-run")
+    assert (first.code, "Untested: billing" in first.out) == (0, True)
     write_suite(folder, services=SHOP, windowSeconds=60)
     result = await ask("run", str(folder), "--dry-run")
     assert (result.code, "has no room" in result.out) == (5, True)
