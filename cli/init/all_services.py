@@ -139,13 +139,13 @@ def _add_untested(
 
 def _find_owners(name: str, saved: Mapping[str, Json], system: SeenSystem) -> dict[str, str]:
     """Return the other saved suite that lists or protects each service."""
-    return {
-        full_name: other
-        for other, document in saved.items()
-        if other != name
-        for service in (*document["spec"].get("services", ()), *document["spec"].get("never", ()))
-        for full_name in system.all_names(service)
-    }
+    owners: dict[str, str] = {}
+    for other in sorted(saved.keys() - {name}):
+        spec = saved[other]["spec"]
+        own_system = system.within(saved[other]["metadata"].get("namespace", ""))
+        listed = {own_system.full_name(service) for service in spec.get("services", ())}
+        owners |= dict.fromkeys(listed.union(*map(own_system.all_names, spec.get("never", ()))), other)
+    return owners
 
 
 def _try_applications(

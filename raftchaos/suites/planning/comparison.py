@@ -8,6 +8,7 @@ from typing import Final
 from raftchaos.cluster.state.seen_services import SeenLink, SeenService
 from raftchaos.common.schema.names import sanitize_name
 from raftchaos.experiments.cell_definition import CellDefinition
+from raftchaos.experiments.suite_plan import SuitePlan
 from raftchaos.experiments.suites import ResolvedSuite, SystemPart
 from raftchaos.faults.parameters.common_parameters import is_address
 from raftchaos.faults.results.service_map import ServiceMap
@@ -72,9 +73,9 @@ def find_untested(
     exclusions = Exclusions(suite.plan, system)
     tested = listed_dependencies(suite, system)
     known = {(sanitize_name(part.service), part.dependency) for part in suite.known or ()}
-    others = [other.plan for other in saved_suites if other.name != suite.name]
-    claimed = {each for plan in others for each in (*(settings.name for settings in plan.services or ()), *plan.never)}
-    elsewhere = {full_name for name in claimed for full_name in system.all_names(name)}
+    elsewhere = {
+        name for other in saved_suites if other.name != suite.name for name in _claimed_services(other.plan, system)
+    }
     untested = []
     for service in current_services(system, now_ms):
         name = service.name
@@ -96,6 +97,13 @@ def find_untested(
         namespaces = {suite.plan.namespace, *map(_namespace_of, tested)}
         untested = [part for part in untested if "/" in part.service and _namespace_of(part.service) in namespaces]
     return untested
+
+
+def _claimed_services(plan: SuitePlan, system: SeenSystem) -> set[str]:
+    """Return the full names of what a suite lists or protects."""
+    own_system = system.within(plan.namespace)
+    listed = {own_system.full_name(settings.name) for settings in plan.services or ()}
+    return listed.union(*map(own_system.all_names, plan.never))
 
 
 def find_additions(

@@ -45,7 +45,7 @@ _HEADER_OF_0_5: Final = """\
 # Any other opt-in is in the experiments that need it.
 """
 _NEW_FILE_MODE: Final = 0o644
-_COMMENT: Final = re.compile(r"(?:^|(?<=\s))#.*", re.MULTILINE)
+_COMMENT: Final = re.compile(r"(?<!\S)#[^\r\n]*")
 
 
 def as_list(value: Any) -> list[Any]:

@@ -99,7 +99,7 @@ def test_nothing_is_written_for_a_system_without_links(project: Project) -> None
     assert not project.folder.exists()
 
 
-@pytest.mark.parametrize(("mark", "line_end"), [(b"", "\n"), (codecs.BOM_UTF8, "\r\n")])
+@pytest.mark.parametrize(("mark", "line_end"), [(b"", "\n"), (codecs.BOM_UTF8, "\r\n"), (b"", "\r")])
 def test_a_repetition_adds_what_is_new_and_keeps_every_edit(project: Project, mark: bytes, line_end: str) -> None:
     project.folder.mkdir()
     project.file.write_bytes(mark + EDITED.replace("\n", line_end).encode())
