@@ -26,6 +26,7 @@ from raftchaos.common.errors import (
     OutcomeUnknown,
     RaftchaosError,
     Refused,
+    UsageError,
 )
 from raftchaos.common.text import shorten_message
 from raftchaos.experiments.resolved import ResolvedOrchestration
@@ -117,10 +118,20 @@ class SuiteRunner:
                 self._has_logged_bug = True
 
     async def _propose(self, command: commands.LeaderCommand) -> None:
-        """Propose a command. Any other refusal means that the state has changed, and the next round looks again."""
-        result = (await self._peer.propose(command)).result
-        if isinstance(command, commands.StartSuiteTask) and result.get("cannotStart"):
-            reason = concealer_of(command.orchestration, ()).conceal(result["error"])
+        """Propose a command, and record it if a task cannot start.
+
+        Any other refusal means that the state has changed, and the next round looks again.
+        """
+        if not isinstance(command, commands.StartSuiteTask):
+            await self._peer.propose(command)
+            return
+        try:
+            result = (await self._peer.propose(command)).result
+            reason = result["error"] if result.get("cannotStart") else None
+        except Refused as refusal:  # The command is too large for the log.
+            reason = refusal.message
+        if reason is not None:
+            reason = concealer_of(command.orchestration, ()).conceal(reason)
             await self._peer.propose(
                 commands.RefuseSuiteTask(
                     command.term, command.id, command.attempt, reason, command.entry, command.revision
@@ -157,8 +168,12 @@ class SuiteRunner:
             return None
         finally:
             self._watched_ms = self._now_ms()
-        for command in memory_commands(self._peer.state.seen_services, service_map, self._now_ms()):
-            await self._peer.write(command)
+        try:
+            for command in memory_commands(self._peer.state.seen_services, service_map, self._now_ms()):
+                await self._peer.write(command)
+        except (Refused, UsageError) as error:  # Another watch would be refused too.
+            LOGGER.warning("could not store what a suite has seen of the running system: %s", error.message)
+            return None
         return service_map
 
     async def _compare(self, suite: ResolvedSuite) -> Comparison | None:
@@ -216,6 +231,10 @@ class SuiteRunner:
             reason = error.message_with_remedy
             if isinstance(cell.source, ResolvedOrchestration):  # Only a handwritten experiment can have secrets.
                 reason = concealer_of(cell.source, ()).conceal(reason)
+            return commands.RefuseSuiteTask(state.term, run.id, attempt, reason, entry, run.revision)
+        except Exception as error:  # One cell must not hold up its run, and all the runs that wait for that.
+            LOGGER.exception("could not prepare the task %s", task_id)
+            reason = f"raftchaos has a bug ({type(error).__name__}); the log of {state.leader} has the details"
             return commands.RefuseSuiteTask(state.term, run.id, attempt, reason, entry, run.revision)
         return commands.StartSuiteTask(state.term, run.id, attempt, experiment, entry, run.revision)
 

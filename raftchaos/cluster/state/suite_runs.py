@@ -30,7 +30,7 @@ MAX_FINISHED_SUITE_RUNS: Final = 200
 MAX_KEPT_RUNS_OF_SUITE: Final = 26
 """The number of finished runs that are kept of one suite: half a year of weekly ones."""
 MAX_FINISHED_SUITE_RUNS_BYTES: Final = 768 * 1024
-"""The encoded size beyond which the oldest finished runs lose their entries. The latest run always keeps them."""
+"""The encoded size beyond which the oldest finished runs lose their entries. The latest keeps them at first."""
 MAX_ATTEMPTS: Final = 2
 """An experiment is tried once in its turn, and at most once more at the end."""
 MAX_RESULT_BYTES: Final = 4 * 1024

@@ -55,6 +55,11 @@ class SuiteCell(NamedTuple):
     """Whether a run may restart its service if it leaves that broken."""
     source: ResolvedOrchestration | PlannedSource
 
+    @property
+    def consents(self) -> frozenset[str]:
+        """The consents that its experiment may use."""
+        return frozenset(self.source.plan.consents if isinstance(self.source, PlannedSource) else self.source.consents)
+
 
 def suite_cells(suite: ResolvedSuite, seen: SeenServices, environments: Mapping[str, str]) -> list[SuiteCell]:
     """Return the cells of a suite, without those that it excludes. Their names are unique.
@@ -84,7 +89,7 @@ def suite_cells(suite: ResolvedSuite, seen: SeenServices, environments: Mapping[
             taken_names.add(cell.name)
             planned.append(cell)
     accepted = Selectors(suite.plan.accepted, system)
-    return [_with_acceptance_and_release(cell, accepted, system) for cell in (*planned, *handwritten)]
+    return [_completed(cell, accepted, exclusions, system) for cell in (*planned, *handwritten)]
 
 
 def service_plans(plan: SuitePlan, system: SeenSystem, environments: Mapping[str, str]) -> Iterator[ServicePlan]:
@@ -144,16 +149,27 @@ def _digest(data: object) -> str:
     return hashlib.sha256(json.dumps(data, sort_keys=True).encode()).hexdigest()
 
 
-def _with_acceptance_and_release(cell: SuiteCell, accepted: Selectors, system: SeenSystem) -> SuiteCell:
+def _completed(cell: SuiteCell, accepted: Selectors, exclusions: Exclusions, system: SeenSystem) -> SuiteCell:
+    """Return a cell with its acceptance and its service's release, and without a restart that `never` forbids."""
     definition = cell.definition
     if definition is None:
         return cell
     service = system.full_name(definition.service)
+    release = system.services[service].release if service in system.services else None
+    return cell._replace(
+        definition=replace(definition, acceptance=acceptance_of(definition, accepted, system), release=release),
+        may_restart_service=(
+            cell.may_restart_service and not exclusions.reaches_protected(service, None, CellEvent.RESTART)
+        ),
+    )
+
+
+def acceptance_of(definition: CellDefinition, accepted: Selectors, system: SeenSystem) -> str | None:
+    """Return the reason for which a suite, or else the cell's own experiment, accepts a failure of a cell."""
+    service = system.full_name(definition.service)
     dependency = definition.dependency and system.full_name(definition.dependency)
     selector = next(accepted.matching(service, dependency, event_of(dependency, definition.fault)), None)
-    acceptance = definition.acceptance if selector is None else selector.reason
-    release = system.services[service].release if service in system.services else None
-    return cell._replace(definition=replace(definition, acceptance=acceptance, release=release))
+    return definition.acceptance if selector is None else selector.reason
 
 
 def cell_document(cell: SuiteCell) -> Json | None:

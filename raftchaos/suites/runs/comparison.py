@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.registry import NodeStatus
-from raftchaos.cluster.state.suite_runs import MAX_COMPARISON_BYTES, Comparison
+from raftchaos.cluster.state.suite_runs import MAX_COMPARISON_BYTES, Comparison, SuiteRun
 from raftchaos.common.records.record import pack
 from raftchaos.common.text import clip
 from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH
@@ -40,13 +40,22 @@ def compare_with_system(
         if cell.definition and (not isinstance(cell.source, ResolvedOrchestration) or _selects_its_service(cell.source))
     ]
     gone = _first_that_fit(find_gone(service_map, discovered_cells))
-    comparison = with_untested(Comparison(gone=gone), suite, state, now_ms)
+    comparison = _with_untested(Comparison(gone=gone), suite, state, now_ms)
     missing_nodes = (state.nodes.get(node.name) for node in service_map.missing_nodes)
     lacks_live_node = any(node is not None and node.status is not NodeStatus.FAILED for node in missing_nodes)
     return None if lacks_live_node and not comparison.untested_count else comparison
 
 
-def with_untested(comparison: Comparison, suite: ResolvedSuite, state: ClusterState, now_ms: int) -> Comparison:
+def with_current_comparison(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRun:
+    """Return a run with what its suite leaves untested now. A save or a further watch may have changed that."""
+    if run.suite is None or not needs_service_map(run.suite) or not state.seen_services:
+        return run
+    comparison = _with_untested(run.comparison or Comparison(), run.suite, state, now_ms)
+    # Finding nothing in the memory does not make up for a watch that has failed.
+    return run if run.comparison is None and not comparison.untested_count else replace(run, comparison=comparison)
+
+
+def _with_untested(comparison: Comparison, suite: ResolvedSuite, state: ClusterState, now_ms: int) -> Comparison:
     """Return a comparison with what a suite leaves untested, by all that discovery has seen."""
     untested = find_untested(suite, SeenSystem(state.seen_services), now_ms)
     return replace(comparison, untested=_first_that_fit(untested), untested_count=len(untested))

@@ -11,49 +11,54 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.seen_services import SeenServices
-from raftchaos.cluster.state.suite_runs import MAX_SUITES, SuiteEntry, SuiteRun
+from raftchaos.cluster.state.suite_runs import MAX_SUITES, MAX_UNFINISHED_SUITE_RUNS, SuiteEntry, SuiteRun
+from raftchaos.experiments.suite_plan import SuitePlan
 from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.suites.planning.discovery_memory import SeenSystem
 from raftchaos.suites.planning.planner import environments_of
-from raftchaos.suites.planning.suite_cells import SuiteCell, suite_cells
+from raftchaos.suites.planning.selection import Selectors
+from raftchaos.suites.planning.suite_cells import SuiteCell, acceptance_of, suite_cells
 from raftchaos.suites.runs.start import HistoryReader
 
-_MAX_CACHED_SUITES: Final = MAX_SUITES + 8
+_MAX_CACHED_SUITES: Final = MAX_SUITES + MAX_UNFINISHED_SUITE_RUNS
+_MAX_CACHED_VERSIONS: Final = 3
+"""One name may stand for a saved suite, for a file that is being run, and for the plan of a finished run."""
 
 
 class _Planned(NamedTuple):
     """The cells of a suite, with everything that they follow from."""
 
-    inputs: tuple[ResolvedSuite, SeenServices, Mapping[str, str]]
+    suite: ResolvedSuite
+    system: tuple[SeenServices, Mapping[str, str]]
+    """What discovery has seen, and the environments of the nodes."""
     cells: Mapping[str, SuiteCell]
 
 
-_planned_by_suite: Final[dict[str, _Planned]] = {}
+_versions_by_name: Final[dict[str, tuple[_Planned, ...]]] = {}
+"""The latest plans of each suite, newest first. Views run in threads, so a value is replaced, and never changed."""
 
 
 def cells_of_suite(state: ClusterState, suite: ResolvedSuite) -> Mapping[str, SuiteCell]:
-    """Return the cells of a suite by name. The last result for each suite is kept, as thousands take 0.1 s to plan."""
-    inputs = suite, state.seen_services, environments_of(state.nodes.values())
-    planned = _planned_by_suite.get(suite.name)
-    if planned is None or planned.inputs != inputs:
-        planned = _Planned(inputs, {cell.name: cell for cell in suite_cells(*inputs)})
-        if len(_planned_by_suite) >= _MAX_CACHED_SUITES:
-            _planned_by_suite.clear()
-        _planned_by_suite[suite.name] = planned
+    """Return the cells of a suite by name. The result is cached, since 2,000 cells take 0.3 s to plan."""
+    system = state.seen_services, environments_of(state.nodes.values())
+    versions = [planned for planned in _versions_by_name.get(suite.name, ()) if planned.system == system]
+    planned = next((planned for planned in versions if planned.suite is suite or planned.suite == suite), None)
+    if planned is None:
+        planned = _Planned(suite, system, {cell.name: cell for cell in suite_cells(suite, *system)})
+        if suite.name not in _versions_by_name and len(_versions_by_name) >= _MAX_CACHED_SUITES:
+            _versions_by_name.clear()
+        _versions_by_name[suite.name] = (planned, *versions)[:_MAX_CACHED_VERSIONS]
     return planned.cells
 
 
-def with_all_entries(state: ClusterState, run: SuiteRun, suite: ResolvedSuite | None = None) -> SuiteRun:
+def with_all_entries(state: ClusterState, run: SuiteRun) -> SuiteRun:
     """Return a run with an entry for each cell, in the order of the suite.
 
     An entry that the suite no longer has is left out, unless its task is current or has left a service broken.
-
-    Args:
-        suite: The suite to complete it with, instead of its own.
     """
-    suite = suite or run.suite
-    if suite is None:
+    if run.suite is None:
         return _with_planned_entries(state, run)
-    cells = cells_of_suite(state, suite)
+    cells = cells_of_suite(state, run.suite)
     stored = {entry.experiment: entry for entry in run.entries}
     histories = HistoryReader(state, run)
     entries = [_current_entry(cell, stored.get(name), histories) for name, cell in cells.items()]
@@ -69,19 +74,34 @@ def _with_planned_entries(state: ClusterState, run: SuiteRun) -> SuiteRun:
     kept = [entry for entry in run.entries if not entry.is_excluded or entry.broken_service is not None]
     if run.plan is None:
         return replace(run, entries=tuple(kept))
-    saved = state.suites.get(run.name)
-    is_saved = saved is not None and saved.suite.plan == run.plan and not saved.suite.experiments
-    suite = saved.suite if saved is not None and is_saved else ResolvedSuite(run.name, (), plan=run.plan)
     stored = {entry.experiment: entry for entry in kept}
     taken_places = set(map(_place, kept))
     histories = HistoryReader(state, run)
     entries = []
-    for name, cell in cells_of_suite(state, suite).items():
+    # A save may have changed an acceptance after the attempt, and the run's outcome has followed that.
+    for name, cell in cells_of_suite(state, _suite_with_plan(state, run.name, run.plan)).items():
         if name in stored:
-            entries.append(stored.pop(name))
+            entries.append(_with_acceptance(stored.pop(name), cell.definition and cell.definition.acceptance))
         elif _place(entry := _current_entry(cell, None, histories)) not in taken_places:
             entries.append(entry)
-    return replace(run, entries=(*entries, *stored.values()))
+    system = SeenSystem(state.seen_services).within(run.plan.namespace)
+    accepted = Selectors(run.plan.accepted, system)
+    others = (
+        _with_acceptance(each, each.cell and acceptance_of(each.cell, accepted, system)) for each in stored.values()
+    )
+    return replace(run, entries=(*entries, *others))
+
+
+def _suite_with_plan(state: ClusterState, name: str, plan: SuitePlan) -> ResolvedSuite:
+    """Return a suite that has only a plan. That is the saved one if possible, whose cells are probably cached."""
+    saved = state.suites.get(name)
+    if saved is not None and saved.suite.plan == plan and not saved.suite.experiments:
+        return saved.suite
+    return ResolvedSuite(name, (), plan=plan)
+
+
+def _with_acceptance(entry: SuiteEntry, acceptance: str | None) -> SuiteEntry:
+    return entry if entry.cell is None else replace(entry, cell=replace(entry.cell, acceptance=acceptance))
 
 
 def _place(entry: SuiteEntry) -> Sequence[str | None]:

@@ -18,7 +18,7 @@ from raftchaos.suites.judging.judged_cell import cell_of_entry
 from raftchaos.suites.judging.standing import past_figures, standing_cell, standing_result
 from raftchaos.suites.planning.discovery_memory import DAY_MS
 from raftchaos.suites.runs.order import find_blockers, gone_experiments
-from raftchaos.suites.runs.start import has_new_release, stored_cell
+from raftchaos.suites.runs.start import MAX_CLOCK_ERROR_MS, has_new_release, stored_cell
 
 _FAILED: Final = EXIT_CODES[Verdict.FAILED]
 
@@ -48,22 +48,29 @@ def run_cells(state: ClusterState, run: SuiteRun, now_ms: int, *, is_current: bo
             cell = _carried_over_cell(state, entry, stored) or cell
         if cell is None:
             cell = MatrixCell(position=position, experiment=entry.experiment, outcome=CellOutcome.NOT_TESTED)
-        elif cell.is_carried_over and not is_current and run.ended_ms is not None and (cell.ended_ms or 0) > as_of_ms:
+        elif cell.is_carried_over and not is_current and _is_after_end(run, cell, now_ms):
             continue
         if cell.task is None or cell.is_carried_over:
             blocked_by = None if is_gone else blockers.get(entry.experiment)
             cell = replace(cell, blocked_by=blocked_by, error=entry.refusal, is_gone=is_gone)
+        age_ms = None if cell.ended_ms is None else as_of_ms - cell.ended_ms
         cells.append(
             replace(
                 cell,
                 acceptance=entry.cell.acceptance,
                 earlier=None if cell.is_carried_over else past_result(entry.history.earlier),
                 attempts=entry.attempts,
-                is_outdated=cell.ended_ms is not None and as_of_ms - cell.ended_ms > max_age_ms,
+                age_ms=None if age_ms is None else max(age_ms, 0),
+                is_outdated=age_ms is not None and not -MAX_CLOCK_ERROR_MS <= age_ms <= max_age_ms,
                 past_figures=() if stored is None else past_figures(stored),
             )
         )
     return cells
+
+
+def _is_after_end(run: SuiteRun, cell: MatrixCell, now_ms: int) -> bool:
+    """Return whether a cell got its result after a run had finished. One from the future did not."""
+    return run.ended_ms is not None and run.ended_ms < (cell.ended_ms or 0) <= now_ms + MAX_CLOCK_ERROR_MS
 
 
 def outlasts_its_service(entry: SuiteEntry) -> bool:

@@ -5,10 +5,14 @@ from typing import Final, NamedTuple
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import Attempt, SuiteEntry, SuiteRun
 from raftchaos.cluster.state_machine import commands
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import SUITE_LEASE_SECONDS, StopReason
 from raftchaos.suites.judging.judged_cell import unjudged_tasks
+from raftchaos.suites.planning.discovery_memory import SeenSystem
+from raftchaos.suites.planning.selection import Exclusions
 from raftchaos.suites.runs import order
+from raftchaos.suites.runs.comparison import with_current_comparison
 from raftchaos.suites.runs.entries import cells_of_suite, with_all_entries
 from raftchaos.suites.runs.entry_results import entry_result
 from raftchaos.suites.runs.outcome import run_outcome
@@ -61,7 +65,7 @@ def _step_during_task(state: ClusterState, run: SuiteRun, task_id: str, now_ms: 
         if task_id in unjudged_tasks(state):
             return None
         return commands.RecordSuiteResult(state.term, run.id, entry_result(state, with_all_entries(state, run), now_ms))
-    if task.awaits_verdict and _is_excluded(state, run):
+    if task.awaits_verdict and _is_withdrawn(state, run, task.orchestration):
         return commands.CancelSuiteTask(state.term, run.id, task_id, _EXCLUDED_MESSAGE)
     is_yet_to_begin = task.status is TaskStatus.AWAITING_APPROVAL and run.stop_reason is None
     if is_yet_to_begin and _is_abandoned(state, run, now_ms):
@@ -70,11 +74,20 @@ def _step_during_task(state: ClusterState, run: SuiteRun, task_id: str, now_ms: 
     return _stop(state, run, StopReason.OUT_OF_TIME) if is_overdue else None
 
 
-def _is_excluded(state: ClusterState, run: SuiteRun) -> bool:
-    """Return whether a saved change has taken the current experiment out of a run's suite."""
+def _is_withdrawn(state: ClusterState, run: SuiteRun, experiment: ResolvedOrchestration) -> bool:
+    """Return whether a saved change has excluded the experiment of a run's current task, or taken away its consent."""
     assert run.suite is not None
     assert run.current is not None
-    return run.revision > 0 and run.current.experiment not in cells_of_suite(state, run.suite)
+    if run.revision == 0:
+        return False
+    cell = cells_of_suite(state, run.suite).get(run.current.experiment)
+    if cell is None:
+        return True
+    if run.current.is_restart:
+        return not cell.may_restart_service
+    # The suite may have another experiment by the same name now.
+    exclusions = Exclusions(run.suite.plan, SeenSystem(state.seen_services))
+    return exclusions.excludes_experiment(experiment) or not cell.consents.issuperset(experiment.consents)
 
 
 def _may_begin(state: ClusterState, run: SuiteRun) -> bool:
@@ -95,5 +108,6 @@ def _is_abandoned(state: ClusterState, run: SuiteRun, now_ms: int) -> bool:
 def _finish(state: ClusterState, run: SuiteRun, now_ms: int) -> commands.FinishSuiteRun:
     included = {entry.experiment for entry in run.entries if not entry.is_excluded}
     excluded = [entry.experiment for entry in state.suite_runs[run.id].entries if entry.experiment not in included]
+    run = with_current_comparison(state, run, now_ms)
     outcome = run_outcome(state, run, now_ms)
     return commands.FinishSuiteRun(state.term, run.id, outcome, run.stop_reason, tuple(excluded), run.revision)

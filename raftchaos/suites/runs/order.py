@@ -13,7 +13,7 @@ from typing import Final
 
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import MAX_ATTEMPTS, Attempt, SuiteEntry, SuiteRun
-from raftchaos.experiments.cells import FaultKind
+from raftchaos.experiments.cells import CellOutcome, FaultKind
 from raftchaos.experiments.statuses import TaskStatus
 
 QUIET_BEFORE_REPETITION_MS: Final = 10_000
@@ -99,16 +99,19 @@ def _in_order(run: SuiteRun) -> list[SuiteEntry]:
     """Return the entries in the order of their first attempts. Those of one service keep the order of their files.
 
     Callers come before the services that they call, so a service that stays broken blocks few experiments. Restarts
-    come last, because they reach all clients of a dependency.
+    follow the other events, because they reach all clients of a dependency. A cell that has last left its service
+    broken comes at the very end, or it would block the same cells in every run.
     """
     calls = CallGraph(run.entries)
     services = {entry.cell.service for entry in run.entries if entry.cell is not None}
     caller_counts = {service: len(calls.affected_by(service)) for service in services}
 
-    def rank(entry: SuiteEntry) -> tuple[bool, int]:
+    def rank(entry: SuiteEntry) -> tuple[bool, bool, int]:
+        earlier = entry.history.earlier
+        has_broken_service = earlier is not None and earlier.outcome == CellOutcome.NOT_RECOVERED
         if entry.cell is None or len(services) < 2:
-            return False, 0
-        return entry.cell.fault == FaultKind.RESTART, caller_counts[entry.cell.service]
+            return has_broken_service, False, 0
+        return has_broken_service, entry.cell.fault == FaultKind.RESTART, caller_counts[entry.cell.service]
 
     return sorted(run.entries, key=rank)
 
@@ -125,17 +128,22 @@ def gone_experiments(run: SuiteRun) -> set[str]:
 
 def find_blockers(run: SuiteRun) -> dict[str, str]:
     """Return, for each experiment that must not run, the broken service that it needs."""
-    calls = CallGraph(run.entries)
     gone = gone_experiments(run)
+    breakers_by_service: dict[str, list[SuiteEntry]] = defaultdict(list)
+    entries_by_service: dict[str, list[SuiteEntry]] = defaultdict(list)
+    for entry in run.entries:
+        if entry.broken_service is not None and not _awaits_restart(entry, gone):
+            breakers_by_service[entry.broken_service].append(entry)
+        if entry.cell is not None:
+            entries_by_service[entry.cell.service].append(entry)
+    calls = CallGraph(run.entries)
     blockers: dict[str, str] = {}
-    for breaker in run.entries:
-        if breaker.broken_service is None or _awaits_restart(breaker, gone):
-            continue
-        affected = calls.affected_by(breaker.broken_service)
-        for entry in run.entries:
-            is_exempt = entry is breaker and _may_check_again(entry)
-            if entry.cell is not None and entry.cell.service in affected and not is_exempt:
-                blockers.setdefault(entry.experiment, breaker.broken_service)
+    for broken_service, breakers in breakers_by_service.items():
+        exempt = breakers[0] if len(breakers) == 1 and _may_check_again(breakers[0]) else None
+        for service in calls.affected_by(broken_service):
+            for entry in entries_by_service[service]:
+                if entry is not exempt:
+                    blockers.setdefault(entry.experiment, broken_service)
     return blockers
 
 

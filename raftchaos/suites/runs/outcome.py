@@ -4,6 +4,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.damage import short_name
 from raftchaos.cluster.state.suite_runs import Attempt, SuiteEntry, SuiteRun
 from raftchaos.cluster.state.unconfirmed import left_behind
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
@@ -14,6 +15,7 @@ from raftchaos.experiments.suites import StopReason, SuiteCounts, SuiteOutcome, 
 from raftchaos.suites.runs.entries import with_all_entries
 from raftchaos.suites.runs.matrix import count_cells, run_cells
 from raftchaos.suites.runs.order import gone_experiments, pending_entries
+from raftchaos.suites.runs.start import stored_cell
 
 _PASSED: Final = EXIT_CODES[Verdict.PASSED]
 _INCOMPLETE: Final = EXIT_CODES[Verdict.INCONCLUSIVE]
@@ -49,11 +51,16 @@ def _exit_code(state: ClusterState, run: SuiteRun, cells: Sequence[MatrixCell]) 
     if all(entry.result is None for entry in run.entries) and any(entry.refusal for entry in run.entries):
         return Refused.spec.exit_code
     cells_by_name = {cell.experiment: cell for cell in cells}
-    codes = [_entry_exit_code(run, entry, cells_by_name.get(entry.experiment)) for entry in run.entries]
-    has_tested = any(entry.attempts and entry.result is not None for entry in run.entries)
+    codes = [_entry_exit_code(state, run, entry, cells_by_name.get(entry.experiment)) for entry in run.entries]
+    has_tested = any(_has_new_result(entry, cells_by_name.get(entry.experiment)) for entry in run.entries)
     if not has_tested or _may_have_gaps(run) or gone_experiments(run):  # A kept failure may be accepted.
         codes.append(_INCOMPLETE)
     return max(codes, key=_EXIT_CODES_BY_SEVERITY.index)
+
+
+def _has_new_result(entry: SuiteEntry, cell: MatrixCell | None) -> bool:
+    """Return whether a run has got the result that an entry shows. A task that the window cut short has got none."""
+    return entry.attempts > 0 and entry.result is not None and not (cell is not None and cell.is_carried_over)
 
 
 def _may_have_gaps(run: SuiteRun) -> bool:
@@ -61,9 +68,9 @@ def _may_have_gaps(run: SuiteRun) -> bool:
     return run.covers_system and (run.comparison is None or run.untested_count > 0)
 
 
-def _entry_exit_code(run: SuiteRun, entry: SuiteEntry, cell: MatrixCell | None) -> int:
+def _entry_exit_code(state: ClusterState, run: SuiteRun, entry: SuiteEntry, cell: MatrixCell | None) -> int:
     if cell is not None and cell.is_carried_over:
-        return _standing_exit_code(run, entry, cell)
+        return _standing_exit_code(state, run, entry, cell)
     if entry.result is None:
         return _INCOMPLETE
     if cell is None:
@@ -71,7 +78,7 @@ def _entry_exit_code(run: SuiteRun, entry: SuiteEntry, cell: MatrixCell | None) 
     return cell_exit_code(cell, entry.result.exit_code, is_repaired=entry.broken_service is None)
 
 
-def _standing_exit_code(run: SuiteRun, entry: SuiteEntry, cell: MatrixCell) -> int:
+def _standing_exit_code(state: ClusterState, run: SuiteRun, entry: SuiteEntry, cell: MatrixCell) -> int:
     """Return the exit code of a cell that a run has not tested.
 
     A schedule with a window is meant to test its cells in turn, so its runs count the standing results. Whoever starts
@@ -81,8 +88,22 @@ def _standing_exit_code(run: SuiteRun, entry: SuiteEntry, cell: MatrixCell) -> i
     was_left_for_later = cell.blocked_by is None and cell.error is None
     if not (tests_in_turn and was_left_for_later):
         return _INCOMPLETE
+    is_left_broken = (entry.environment, short_name(cell.broken_service or "")) in state.broken_services
+    if cell.status is CellStatus.ACCEPTED and is_left_broken:
+        return _FAILED
     code = _EXIT_CODES_OF_STANDING_RESULTS.get(cell.status, _INCOMPLETE)
-    return _INCOMPLETE if code == _PASSED and entry.history.is_changed else code
+    return _INCOMPLETE if code == _PASSED and _is_changed_since_result(state, entry, cell) else code
+
+
+def _is_changed_since_result(state: ClusterState, entry: SuiteEntry, cell: MatrixCell) -> bool:
+    """Return whether a standing result is that of another release, or of another version of the experiment."""
+    if entry.history.is_changed or cell.is_of_earlier_release:
+        return True
+    # An interrupted task was the turn of an edited cell, but has left the result of the version before.
+    stored = stored_cell(state, entry)
+    if entry.cell is None or stored is None or stored.history.standing == stored.history.latest:
+        return False
+    return stored.history.source_digest not in (None, entry.cell.source_digest)
 
 
 def cell_exit_code(cell: MatrixCell, code: int, *, is_repaired: bool = False) -> int:

@@ -13,7 +13,7 @@ from raftchaos.experiments.suite_plan import event_of
 from raftchaos.experiments.suites import ResolvedSuite, SuiteCounts
 from raftchaos.suites.planning.discovery_memory import SeenSystem
 from raftchaos.suites.planning.selection import Exclusions
-from raftchaos.suites.runs.comparison import with_untested
+from raftchaos.suites.runs.comparison import with_current_comparison
 from raftchaos.suites.runs.entries import with_all_entries
 from raftchaos.suites.runs.matrix import count_cells, run_cells
 from raftchaos.suites.runs.start import key_of
@@ -39,8 +39,7 @@ def standing_matrix(state: ClusterState, name: str, now_ms: int) -> StandingMatr
     run = _run_with_current_cells(state, name)
     if run is None:
         return None
-    if run.suite is not None and run.suite.covers_system and run.comparison is not None:
-        run = replace(run, comparison=with_untested(run.comparison, run.suite, state, now_ms))
+    run = with_current_comparison(state, run, now_ms)
     cells = run_cells(state, run, now_ms, is_current=True)
     return StandingMatrix(run, cells, count_cells(cells, run.untested_count))
 

@@ -1,11 +1,19 @@
 """What a suite run takes from the past: each cell's history, and the results of a run that it resumes."""
 
+from collections.abc import Mapping
 from functools import cached_property
 from typing import Final
 
 from raftchaos.cluster.state.cells import CellKey, CellResult, StoredCell, cell_key
 from raftchaos.cluster.state.cluster_state import ClusterState
-from raftchaos.cluster.state.suite_runs import WINDOW_MARGIN_MS, EntryHistory, KeptResult, SuiteEntry, SuiteRun
+from raftchaos.cluster.state.suite_runs import (
+    WINDOW_MARGIN_MS,
+    EntryHistory,
+    EntryResult,
+    KeptResult,
+    SuiteEntry,
+    SuiteRun,
+)
 from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.cells import CellFinding
@@ -14,8 +22,13 @@ from raftchaos.suites.runs.order import CallGraph
 
 MAX_RESUMED_AGE_MS: Final = 24 * 3_600_000
 """A run that ended longer ago is not resumed, since its results say little about today's system."""
+MAX_CLOCK_ERROR_MS: Final = 24 * 3_600_000
+"""A result that lies further in the future was stamped by a wrong clock, so its age is unknown."""
 _BEGINNING_MS: Final = 30_000
 """The time that a run may need for watching the system, before its first cell."""
+
+_ServiceKey = tuple[str, str]
+"""An environment and a service."""
 
 
 class HistoryReader:
@@ -29,7 +42,8 @@ class HistoryReader:
     def history(self, entry: SuiteEntry, estimated_ms: int) -> EntryHistory:
         """Return the history of an entry. `estimated_ms` is its time if its last one is no guide."""
         if entry.cell is None:
-            return EntryHistory(expected_ms=estimated_ms, last_run_ms=self._last_turns.get(entry.experiment))
+            last_run_ms = self._last_turns.get(entry.experiment)
+            return EntryHistory(expected_ms=estimated_ms, last_run_ms=self._if_plausible(last_run_ms))
         stored = stored_cell(self._state, entry)
         if stored is None or stored.history.latest is None:
             return EntryHistory(expected_ms=estimated_ms)
@@ -43,9 +57,14 @@ class HistoryReader:
         return EntryHistory(
             expected_ms=expected_ms,
             is_changed=is_edited or (last_turn is not None and has_new_release(entry.cell, last_turn.release)),
-            last_run_ms=None if last_turn is None else last_turn.ended_ms,
+            last_run_ms=None if last_turn is None else self._if_plausible(last_turn.ended_ms),
             earlier=past.conclusive,
         )
+
+    def _if_plausible(self, last_run_ms: int | None) -> int | None:
+        """Return the time of a last turn, unless that is in the future and would keep an entry waiting until then."""
+        latest_ms = max(self._run.submitted_ms, self._run.idle_since_ms) + MAX_CLOCK_ERROR_MS
+        return last_run_ms if last_run_ms is not None and last_run_ms <= latest_ms else None
 
     def _last_turn(self, stored: StoredCell, latest: CellResult) -> CellResult | None:
         """Return the result with which a cell last had its turn.
@@ -85,7 +104,7 @@ def find_resumed_run(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRu
     keys = set(map(key_of, run.entries)) - {None}
     for earlier in reversed(state.finished_suite_runs.values()):
         if any(entry.result is not None and key_of(entry) in keys for entry in earlier.entries):
-            is_recent = now_ms - earlier.submitted_ms <= MAX_RESUMED_AGE_MS + _duration_ms(earlier)
+            is_recent = abs(now_ms - (earlier.ended_ms or earlier.submitted_ms)) <= MAX_RESUMED_AGE_MS
             return earlier if is_recent and not _is_complete(earlier) else None
     return None
 
@@ -110,14 +129,18 @@ def _is_settled(entry: SuiteEntry) -> bool:
 def kept_results(state: ClusterState, run: SuiteRun, resumed: SuiteRun, now_ms: int) -> tuple[KeptResult, ...]:
     """Return the results that a run takes over from the one that it resumes. It never takes over a whole pass.
 
-    A result is final if its cell has passed or failed, and neither its experiment nor its service's release has
-    changed. Any other is kept only while a broken service blocks its cell, and is repeated if a restart ends that.
+    A result is final if its cell has passed or failed, no later task has, and neither its experiment nor its service's
+    release has changed. Any other is kept only while a broken service blocks its cell, and is repeated if a restart
+    ends that.
     """
     sources_by_key = {key_of(entry): entry for entry in resumed.entries if entry.result is not None}
     pairs = [(entry, source) for entry in run.entries if entry.cell and (source := sources_by_key.get(key_of(entry)))]
     calls = CallGraph(run.entries)
-    breakers = {source.experiment: source.broken_service for _, source in pairs if _is_still_broken(state, run, source)}
-    blocked_services = {name for broken in breakers.values() if broken for name in calls.affected_by(broken)}
+    tested_ms = _last_tested_ms(state)
+    breakers = {
+        source.experiment: source.broken_service for _, source in pairs if _is_still_broken(run, source, tested_ms)
+    }
+    blocked_services = {name for broken in set(breakers.values()) if broken for name in calls.affected_by(broken)}
     # A chain of resumed runs must not keep a result for ever.
     oldest_ms = now_ms - MAX_RESUMED_AGE_MS - _duration_ms(resumed)
     kept = []
@@ -125,7 +148,8 @@ def kept_results(state: ClusterState, run: SuiteRun, resumed: SuiteRun, now_ms: 
         if entry.cell is None or source.cell is None or source.result is None:
             continue
         is_edited = entry.cell.source_digest != source.cell.source_digest
-        is_stale = is_edited or has_new_release(entry.cell, source.cell.release) or source.result.ended_ms < oldest_ms
+        is_changed = is_edited or has_new_release(entry.cell, source.cell.release)
+        is_stale = is_changed or source.result.ended_ms < oldest_ms or _is_superseded(state, entry, source.result)
         is_final = source.result.is_conclusive and not source.result.should_repeat and not is_stale
         is_breaker = entry.experiment in breakers
         if is_final or is_breaker or (entry.cell.service in blocked_services and not is_stale):
@@ -134,7 +158,24 @@ def kept_results(state: ClusterState, run: SuiteRun, resumed: SuiteRun, now_ms: 
     return tuple(kept) if leaves_work else ()
 
 
-def _is_still_broken(state: ClusterState, run: SuiteRun, source: SuiteEntry) -> bool:
+def _is_superseded(state: ClusterState, entry: SuiteEntry, result: EntryResult) -> bool:
+    """Return whether a task has passed or failed an entry's cell since a result."""
+    stored = stored_cell(state, entry)
+    conclusive = None if stored is None else stored.history.conclusive
+    return conclusive is not None and conclusive.ended_ms > result.ended_ms
+
+
+def _last_tested_ms(state: ClusterState) -> dict[_ServiceKey, int]:
+    """Return when a cell of each service has last passed or failed."""
+    tested_ms: dict[_ServiceKey, int] = {}
+    for stored in state.cells.values():
+        if stored.history.conclusive is not None:
+            key = stored.environment, stored.definition.service
+            tested_ms[key] = max(tested_ms.get(key, 0), stored.history.conclusive.ended_ms)
+    return tested_ms
+
+
+def _is_still_broken(run: SuiteRun, source: SuiteEntry, tested_ms: Mapping[_ServiceKey, int]) -> bool:
     """Return whether the service that an entry of the resumed run has left broken must still be spared."""
     if source.cell is None or source.result is None or source.broken_service in (None, *run.options.repaired):
         return False
@@ -142,12 +183,7 @@ def _is_still_broken(state: ClusterState, run: SuiteRun, source: SuiteEntry) -> 
     if cell is not None and cell.judgment.finding is CellFinding.UNHEALTHY_BEFORE:
         return False  # The experiment is repeated, and would notice that again.
     # If an experiment has passed or failed on the same service since, the user had repaired it by then.
-    return not any(
-        (stored.environment, stored.definition.service) == (source.environment, source.cell.service)
-        and stored.history.conclusive is not None
-        and stored.history.conclusive.ended_ms > source.result.ended_ms
-        for stored in state.cells.values()
-    )
+    return tested_ms.get((source.environment, source.cell.service), 0) <= source.result.ended_ms
 
 
 def key_of(entry: SuiteEntry) -> CellKey | None:

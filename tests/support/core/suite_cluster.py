@@ -26,9 +26,10 @@ from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.observations import NoResponseInTime
 from raftchaos.experiments.reasons.steady_state import Confounded, DuringFaults, OtherTasksActive
 from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.schedules import ScheduleTiming, SuiteSchedule
 from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.experiments.statuses import TaskStatus
-from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.experiments.suites import ResolvedSuite, SavedSuite
 from raftchaos.experiments.validation.loader import parse_suite
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceInstance, ServiceLink, ServiceMap
@@ -271,6 +272,20 @@ class SuiteCluster(StateMachineDriver):
 
     def _restart_experiment(self, state: object, run: SuiteRun, entry: SuiteEntry) -> ResolvedOrchestration:
         return orchestration("parallel", step("one", 1), name=f"restart-{entry.broken_service}")
+
+
+def save(cluster: SuiteCluster, suite: ResolvedSuite) -> None:
+    """Save a suite without a schedule."""
+    cluster.must(c.SaveSuite(SavedSuite(suite)))
+
+
+def fire(cluster: SuiteCluster, suite: ResolvedSuite) -> SuiteRunView:
+    """Let the schedule start a run of a suite, and return it once it has finished."""
+    due_ms = cluster.now_ms
+    schedule = SuiteSchedule(suite.name, ScheduleTiming("@daily"), next_due_ms=due_ms, run_despite_warnings=True)
+    cluster.must(c.SaveSuite(SavedSuite(suite, schedule)))
+    cluster.started.clear()
+    return cluster.wait(cluster.must(c.FireSuite(cluster.term, suite.name, due_ms, 0, due_ms))["suiteRun"])
 
 
 class _Runner(SuiteRunner):

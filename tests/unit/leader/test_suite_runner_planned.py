@@ -20,7 +20,16 @@ from raftchaos.suites.report.run_view import matrix_view
 from raftchaos.suites.runs.standing import alerting_cells, standing_counts
 from tests.support.core import suite_cluster as results
 from tests.support.core.state_machine_driver import orchestration, step
-from tests.support.core.suite_cluster import RUN, SuiteCluster, cell_experiment, planned_suite, suite_of, system_of
+from tests.support.core.suite_cluster import (
+    RUN,
+    SuiteCluster,
+    cell_experiment,
+    fire,
+    planned_suite,
+    save,
+    suite_of,
+    system_of,
+)
 
 SHOP = {"shop": ["db"]}
 SHOP_CELLS = ["shop-db-short-outage", "shop-db-slow", "shop-db-down"]
@@ -33,19 +42,6 @@ def cluster(caplog: pytest.LogCaptureFixture) -> Iterator[SuiteCluster]:
     cluster.service_map = system_of(SHOP)
     yield cluster
     assert not [record for record in caplog.get_records("call") if "could not advance" in record.message]
-
-
-def save(cluster, suite):
-    cluster.must(c.SaveSuite(SavedSuite(suite)))
-
-
-def fire(cluster, suite):
-    """Let the schedule start a run of a suite, and return it once it has finished."""
-    due_ms = cluster.now_ms
-    schedule = SuiteSchedule(suite.name, ScheduleTiming("@daily"), next_due_ms=due_ms, run_despite_warnings=True)
-    cluster.must(c.SaveSuite(SavedSuite(suite, schedule)))
-    cluster.started.clear()
-    return cluster.wait(cluster.must(c.FireSuite(cluster.term, suite.name, due_ms, 0, due_ms))["suiteRun"])
 
 
 def test_only_the_listed_links_get_faults_and_the_others_are_untested(cluster):

@@ -1,8 +1,4 @@
-"""Handlers for the life cycle of a suite run.
-
-The leader chooses what a run does next. These handlers enforce what must hold whatever it proposes: one task at a time,
-each attempt once, and no task after a stop, outside the time window, from an earlier version of the suite, or without
-the lease or the owner's token.
+"""Handlers for the life cycle of a suite run, from its submission to its end. `suite_attempts` has what lies between.
 
 A run that ends early is first *stopped*, and finishes once the result of its last task has been recorded.
 """
@@ -16,41 +12,29 @@ from raftchaos.cluster.admission import admission, suite_space
 from raftchaos.cluster.state import results
 from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state.suite_runs import (
-    MAX_ATTEMPTS,
     MAX_COMPARISON_BYTES,
-    MAX_FINISHED_SUITE_RUNS,
-    MAX_FINISHED_SUITE_RUNS_BYTES,
-    MAX_KEPT_RUNS_OF_SUITE,
-    MAX_NEW_ENTRY_BYTES,
-    MAX_RESULT_BYTES,
     MAX_UNFINISHED_SUITE_RUNS,
-    Attempt,
     KeptResult,
-    ServiceRestart,
     SuiteEntry,
     SuiteRun,
     SuiteRunOptions,
 )
 from raftchaos.cluster.state_machine import commands
-from raftchaos.cluster.state_machine.apply import cells
-from raftchaos.cluster.state_machine.apply.access import is_token_valid, may_own_work
+from raftchaos.cluster.state_machine.apply import suite_run_history
 from raftchaos.cluster.state_machine.apply.damage import declare_repaired, forget_repaired
-from raftchaos.cluster.state_machine.apply.tasks import Submitter, cancel_task, existing_task_result, submit_task
+from raftchaos.cluster.state_machine.apply.tasks import Submitter, cancel_task
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.common import limits
 from raftchaos.common.events import EventType
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.records.record import pack, to_plain
-from raftchaos.common.text import join_names, shorten_message
+from raftchaos.common.text import join_names
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.schedules import SuiteSchedule
 from raftchaos.experiments.suite_plan import SuitePlan
 from raftchaos.experiments.suites import ResolvedSuite, StopReason, SuiteRunStatus
 
-_RESERVATION_BYTES: Final = 24
-"""The size of the field `reserved_bytes`, which the size that it holds must include."""
-_RESERVATION_SLACK_BYTES: Final = 128
-"""The growth of a run's own numbers since its space was reserved, for which the reservation has a margin."""
+_TASK_ROOM_BYTES: Final = 256 * 1024
+"""The space that the details of finished runs must leave for tasks, such as the next one of an unfinished run."""
 
 
 class ScheduledStart(NamedTuple):
@@ -171,18 +155,16 @@ def with_saved_suite(run: SuiteRun, suite: ResolvedSuite) -> SuiteRun:
     return replace(changed, reserved_bytes=suite_space.max_run_bytes(changed))
 
 
-def _put_run(transaction: Transaction, run: SuiteRun) -> None:
-    """Store a run that has no task, and reserve the space for its next attempt as far as that is free."""
+def put_run(transaction: Transaction, run: SuiteRun) -> None:
+    """Store a run that has no task, and reserve the space for its next attempt as far as that can be freed."""
     if not transaction.context.is_before_0_6:
+        needed_bytes = suite_space.max_run_bytes(run)
         available_bytes = run.reserved_bytes + admission.free_bytes(transaction.base)
-        run = replace(run, reserved_bytes=min(suite_space.max_run_bytes(run), available_bytes))
+        available_bytes += suite_run_history.drop_details(
+            transaction, needed_bytes + _TASK_ROOM_BYTES - available_bytes
+        )
+        run = replace(run, reserved_bytes=min(needed_bytes, available_bytes))
     transaction.suite_runs.put(run.id, run)
-
-
-def _lacks_space(transaction: Transaction, run: SuiteRun) -> bool:
-    """Return whether the space for a run's next attempt could not be reserved."""
-    needed_bytes = suite_space.max_run_bytes(run) - _RESERVATION_SLACK_BYTES
-    return not transaction.context.is_before_0_6 and run.reserved_bytes < needed_bytes
 
 
 def renew_suite_run(transaction: Transaction, command: commands.RenewSuiteRun) -> CommandResult:
@@ -197,7 +179,7 @@ def cancel_suite_run(transaction: Transaction, command: commands.CancelSuiteRun)
     if run := transaction.suite_runs.get(command.id):
         stop(transaction, run, StopReason.CANCELLED)
         if not command.keeps_task:
-            _cancel_current_task(transaction, run, command.reason)
+            cancel_current_task(transaction, run, command.reason)
     return _result_for_known_run(transaction, command.id)
 
 
@@ -205,22 +187,11 @@ def stop_suite_run(transaction: Transaction, command: commands.StopSuiteRun) -> 
     """Stop a run at the leader's request, and cancel its task."""
     run = transaction.suite_runs.get(command.id)
     if run is None:
-        return _run_not_found(command.id)
+        return run_not_found(command.id)
     if command.reason is StopReason.ABANDONED and not run.lacks_lease(transaction.context.wall_ms):
         return results.refuse(results.CONFLICT, f"the lease of {run.id} has been renewed")
     stop(transaction, run, command.reason)
-    _cancel_current_task(transaction, run, command.message)
-    return results.ok(suiteRun=run.id)
-
-
-def cancel_suite_task(transaction: Transaction, command: commands.CancelSuiteTask) -> CommandResult:
-    """Cancel a run's current task at the leader's request."""
-    run = transaction.suite_runs.get(command.id)
-    if run is None:
-        return _run_not_found(command.id)
-    if run.current_task != command.task:
-        return results.refuse(results.CONFLICT, f"the task {results.quoted(command.task)} is not that of {run.id}")
-    _cancel_current_task(transaction, run, command.message)
+    cancel_current_task(transaction, run, command.message)
     return results.ok(suiteRun=run.id)
 
 
@@ -236,7 +207,8 @@ def stop_all(transaction: Transaction, reason: StopReason) -> None:
         stop(transaction, run, reason)
 
 
-def _cancel_current_task(transaction: Transaction, run: SuiteRun, message: str) -> None:
+def cancel_current_task(transaction: Transaction, run: SuiteRun, message: str) -> None:
+    """Cancel the task of a run's current attempt, if that is unfinished."""
     if run.current_task is not None and run.current_task in transaction.tasks:
         cancel_task(transaction, commands.CancelTask(run.current_task, message))
 
@@ -245,11 +217,11 @@ def begin_suite_run(transaction: Transaction, command: commands.BeginSuiteRun) -
     """Record what the leader has found out about the oldest unfinished run, whose tasks may then start."""
     run = transaction.suite_runs.get(command.id)
     if run is None:
-        return _run_not_found(command.id)
+        return run_not_found(command.id)
     if run.status is not SuiteRunStatus.PENDING or run.id != next(iter(transaction.suite_runs)):
         return results.refuse(results.CONFLICT, f"the run {run.id} is {run.status}, or it is not its turn")
     if command.revision != run.revision:
-        return _suite_has_changed(run)
+        return suite_has_changed(run)
     if len(command.histories) != len(run.entries) or len(pack(command.comparison)) > MAX_COMPARISON_BYTES:
         return results.refuse(results.USAGE, f"the histories do not match {run.id}, or its comparison is too large")
     resumed = None if command.resumed_run is None else transaction.finished_suite_runs.get(command.resumed_run)
@@ -258,10 +230,8 @@ def begin_suite_run(transaction: Transaction, command: commands.BeginSuiteRun) -
         for entry, history in zip(run.entries, command.histories, strict=True)
     }
     if resumed is not None:
-        with_kept = entries | _kept_entries(entries, resumed, command.kept)
-        growth_bytes = len(pack(tuple(with_kept.values()))) - len(pack(tuple(entries.values())))
-        if transaction.context.is_before_0_6 or growth_bytes <= admission.free_bytes(transaction.base):
-            entries = with_kept
+        # The copies always fit, because the resumed run's own entries give way to them.
+        entries |= _kept_entries(transaction, entries, resumed, command.kept)
     now_ms = transaction.context.wall_ms
     begun = replace(
         run,
@@ -271,12 +241,12 @@ def begin_suite_run(transaction: Transaction, command: commands.BeginSuiteRun) -
         began_ms=now_ms,
         idle_since_ms=now_ms,
     )
-    _put_run(transaction, begun)
+    put_run(transaction, begun)
     return results.ok(suiteRun=run.id)
 
 
 def _kept_entries(
-    entries: Mapping[str, SuiteEntry], resumed: SuiteRun, kept_results: Iterable[KeptResult]
+    transaction: Transaction, entries: Mapping[str, SuiteEntry], resumed: SuiteRun, kept_results: Iterable[KeptResult]
 ) -> dict[str, SuiteEntry]:
     sources = {source.experiment: source for source in resumed.entries}
     kept_entries = {}
@@ -284,8 +254,10 @@ def _kept_entries(
         source = sources.get(kept.experiment)
         if source is None or source.result is None:
             continue
-        planned = SuiteEntry(source.experiment, source.environment, source.namespace, source.cell)
-        entry = entries.get(kept.experiment, planned)
+        # A result stays with the version of the experiment, and with the release, that it was got for.
+        entry = SuiteEntry(source.experiment, source.environment, source.namespace, source.cell)
+        if transaction.context.is_before_0_6:
+            entry = entries.get(kept.experiment, entry)
         broken_service = source.result.broken_service if kept.is_still_broken else None
         result = replace(source.result, should_repeat=kept.should_repeat, broken_service=broken_service)
         history = replace(entry.history, earlier=source.history.earlier)
@@ -293,140 +265,15 @@ def _kept_entries(
     return kept_entries
 
 
-def start_suite_task(transaction: Transaction, command: commands.StartSuiteTask) -> CommandResult:
-    """Submit the task of a run's next attempt, and note it in the run.
-
-    If admission refuses the task, the refusal has `cannotStart`. The leader then proposes `RefuseSuiteTask`.
-    """
-    run = transaction.suite_runs.get(command.id)
-    if run is None:
-        return _run_not_found(command.id)
-    if command.revision != run.revision:
-        return _suite_has_changed(run)
-    attempt = command.attempt
-    entry = _entry_that_is_due(run, attempt, command.entry)
-    if entry is None:
-        return _not_due(run)
-    now_ms = transaction.context.wall_ms
-    if run.lacks_lease(now_ms):
-        return results.refuse(results.CONFLICT, f"the lease of {run.id} has expired")
-    if stop_reason := _reason_to_stop(transaction, run):
-        stop(transaction, run, stop_reason)
-        return results.ok(suiteRun=run.id, stopped=str(stop_reason))
-    if overlap_refusal := cells.check_overlap(transaction, command.orchestration):
-        return overlap_refusal  # The run waits for the other task, so this uses up no attempt.
-    task_id = attempt.task_id(run.id)
-    if existing_task_result(transaction, task_id) is not None:
-        return results.refuse(results.CONFLICT, f"the id {task_id} belongs to another task", cannotStart=True)
-    submission = commands.SubmitTask(task_id, command.orchestration)
-    result = submit_task(transaction, submission, Submitter(run.owner, run.token_id))
-    if not result["ok"]:
-        return {**result, "cannotStart": True}
-    if not attempt.is_restart:
-        entry = replace(entry, attempts=attempt.number, refusal=None)
-    transaction.suite_runs.put(run.id, _with_entry(replace(run, current=attempt), entry))
-    return results.ok(suiteRun=run.id, task=task_id)
-
-
-def _reason_to_stop(transaction: Transaction, run: SuiteRun) -> StopReason | None:
-    now_ms = transaction.context.wall_ms
-    if run.is_out_of_time(now_ms):
-        return StopReason.OUT_OF_TIME
-    is_token_good = may_own_work if run.is_scheduled else is_token_valid
-    if run.token_id and not is_token_good(transaction, run.token_id):
-        return StopReason.TOKEN_INVALID
-    if admission.check_freezes(transaction.base, now_ms):
-        return StopReason.FROZEN
-    return StopReason.STATE_FULL if _lacks_space(transaction, run) else None
-
-
-def refuse_suite_task(transaction: Transaction, command: commands.RefuseSuiteTask) -> CommandResult:
-    """Record why a run's next attempt could not start."""
-    run = transaction.suite_runs.get(command.id)
-    if run is None:
-        return _run_not_found(command.id)
-    if command.revision != run.revision:
-        return _suite_has_changed(run)
-    entry = _entry_that_is_due(run, command.attempt, command.entry)
-    if entry is None:
-        return _not_due(run)
-    if _lacks_space(transaction, run):
-        stop(transaction, run, StopReason.STATE_FULL)
-        return results.ok(suiteRun=run.id, stopped=str(StopReason.STATE_FULL))
-    if command.attempt.is_restart:
-        refusal = shorten_message(command.reason, suite_space.MAX_RESTART_REFUSAL_BYTES)
-        entry = _with_restart(entry, refusal=refusal)
-    else:
-        refusal = shorten_message(command.reason, limits.MAX_REASON_LENGTH)
-        entry = replace(entry, attempts=command.attempt.number, refusal=refusal)
-    _put_run(transaction, _with_entry(run, entry))
-    return results.ok(suiteRun=run.id)
-
-
-def _entry_that_is_due(run: SuiteRun, attempt: Attempt, planned: SuiteEntry | None) -> SuiteEntry | None:
-    """Return the entry of an attempt if the run may make that attempt now, and otherwise None.
-
-    Args:
-        planned: The entry as the leader sees it. Only its description counts, and not what has become of it.
-    """
-    entry = run.entry(attempt.experiment)
-    if planned is not None and not attempt.is_restart:
-        description = SuiteEntry(
-            attempt.experiment, planned.environment, planned.namespace, planned.cell, planned.history
-        )
-        if len(pack(description)) > MAX_NEW_ENTRY_BYTES:
-            return None
-        past = entry or description
-        entry = replace(description, attempts=past.attempts, result=past.result, restarts=past.restarts)
-    if entry is None or run.suite is None or run.status is not SuiteRunStatus.RUNNING or run.current is not None:
-        return None
-    if not attempt.is_restart:
-        return entry if attempt.number == entry.attempts + 1 <= MAX_ATTEMPTS else None
-    needs_restart = entry.broken_service is not None and entry.restart is None
-    may_restart = run.suite.may_restart_after(entry.experiment)
-    return entry if may_restart and needs_restart and attempt.number == entry.attempts else None
-
-
-def record_suite_result(transaction: Transaction, command: commands.RecordSuiteResult) -> CommandResult:
-    """Store the leader's judgment of a run's task, once that has finished."""
-    run = transaction.suite_runs.get(command.id)
-    if run is None:
-        return _run_not_found(command.id)
-    result = command.result
-    entry = None if run.current is None else run.entry(run.current.experiment)
-    if run.current is None or entry is None or result.task != run.current_task or result.task in transaction.tasks:
-        return results.refuse(results.CONFLICT, f"the run {run.id} does not await the result of {result.task}")
-    if len(pack(result)) > MAX_RESULT_BYTES:
-        return results.refuse(results.USAGE, f"the result of {result.task} is too large")
-    if run.current.is_restart:
-        entry = _with_restart(entry, task=result.task, has_succeeded=result.exit_code == 0)
-    else:
-        entry = replace(entry, result=result)
-    _put_run(transaction, _with_entry(replace(run, current=None, idle_since_ms=transaction.context.wall_ms), entry))
-    return results.ok(suiteRun=run.id)
-
-
-def _with_restart(
-    entry: SuiteEntry, *, task: str | None = None, has_succeeded: bool = False, refusal: str | None = None
-) -> SuiteEntry:
-    assert entry.result is not None  # Only a result can call for a restart.
-    return replace(entry, restarts=(*entry.restarts, ServiceRestart(entry.result.task, task, has_succeeded, refusal)))
-
-
-def _with_entry(run: SuiteRun, entry: SuiteEntry) -> SuiteRun:
-    entries = {other.experiment: other for other in run.entries} | {entry.experiment: entry}
-    return replace(run, entries=tuple(entries.values()))
-
-
 def finish_suite_run(transaction: Transaction, command: commands.FinishSuiteRun) -> CommandResult:
     """Move a run to the history, unless it has changed since the leader computed its outcome."""
     run = transaction.suite_runs.get(command.id)
     if run is None:
-        return _run_not_found(command.id)
+        return run_not_found(command.id)
     if run.current is not None or run.status is SuiteRunStatus.PENDING or run.stop_reason is not command.stop_reason:
         return results.refuse(results.CONFLICT, f"the run {run.id} is {run.status} and has not ended")
     if command.revision != run.revision:
-        return _suite_has_changed(run)
+        return suite_has_changed(run)
     excluded = set(command.excluded)
     finished = replace(
         run,
@@ -438,51 +285,22 @@ def finish_suite_run(transaction: Transaction, command: commands.FinishSuiteRun)
         outcome=command.outcome,
     )
     transaction.suite_runs.drop(run.id)
-    _put_finished(transaction, finished)
-    _trim_history(transaction, run.name)
+    suite_run_history.add(transaction, finished)
     data = {"suite": run.name, "suiteRun": run.id, "stopReason": to_plain(run.stop_reason), **to_plain(command.outcome)}
     transaction.emit(EventType.SUITE_RUN_ENDED, data)
     return results.ok(suiteRun=run.id)
 
 
-def _put_finished(transaction: Transaction, run: SuiteRun) -> None:
-    size = len(pack(replace(run, reserved_bytes=0))) + _RESERVATION_BYTES
-    transaction.finished_suite_runs.put(run.id, replace(run, reserved_bytes=size))
-
-
-def _trim_history(transaction: Transaction, suite_name: str) -> None:
-    """Drop the oldest runs beyond their number, and the entries of the oldest beyond their size.
-
-    The latest run of each suite is the last to lose its entries, since its report shows them.
-    """
-    history = transaction.finished_suite_runs
-    for run in [run for run in history.values() if run.name == suite_name][:-MAX_KEPT_RUNS_OF_SUITE]:
-        history.drop(run.id)
-    for run in [run for run in history.values() if run.name == suite_name][:-1]:
-        if run.plan is not None:
-            _put_finished(transaction, replace(run, plan=None))
-    while len(history) > MAX_FINISHED_SUITE_RUNS:
-        history.drop(next(iter(history)))
-    latest_ids = set({run.name: run.id for run in history.values()}.values())
-    for run in sorted(list(history.values())[:-1], key=lambda run: run.id in latest_ids):
-        if sum(kept.reserved_bytes for kept in history.values()) <= MAX_FINISHED_SUITE_RUNS_BYTES:
-            return
-        if run.entries or run.plan is not None:
-            _put_finished(transaction, replace(run, entries=(), comparison=None, plan=None))
-
-
 def _result_for_known_run(transaction: Transaction, run_id: str) -> CommandResult:
-    return _run_not_found(run_id) if transaction.base.find_suite_run(run_id) is None else results.ok(suiteRun=run_id)
+    return run_not_found(run_id) if transaction.base.find_suite_run(run_id) is None else results.ok(suiteRun=run_id)
 
 
-def _suite_has_changed(run: SuiteRun) -> CommandResult:
+def suite_has_changed(run: SuiteRun) -> CommandResult:
+    """Return the refusal of a command that was planned from an earlier revision of a run."""
     return results.refuse(results.CONFLICT, f"the suite of the run {run.id} has been saved meanwhile")
 
 
-def _not_due(run: SuiteRun) -> CommandResult:
-    return results.refuse(results.CONFLICT, f"the run {run.id} is {run.status}, and this attempt is not due")
-
-
-def _run_not_found(run_id: str) -> CommandResult:
+def run_not_found(run_id: str) -> CommandResult:
+    """Return the refusal of a command for a run that is unknown or has finished."""
     hint = InspectWith("raftchaos suite list", "the suites and their runs")
     return results.refuse(results.NOT_FOUND, f"there is no unfinished suite run {results.quoted(run_id)}", hint=hint)

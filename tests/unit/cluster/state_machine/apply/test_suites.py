@@ -12,7 +12,7 @@ from raftchaos.cluster.state.notices import NoticeKind
 from raftchaos.cluster.state.suite_runs import Attempt, EntryHistory, EntryResult
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
-from raftchaos.cluster.state_machine.apply import suite_runs as handlers
+from raftchaos.cluster.state_machine.apply import suite_run_history
 from raftchaos.cluster.state_machine.audit import summarize_command
 from raftchaos.common.records.record import pack
 from raftchaos.experiments.schedules import Freeze, ScheduleTiming, SuiteSchedule
@@ -142,12 +142,14 @@ def test_a_run_stops_when_the_state_has_no_space_for_a_result(cluster: SuiteClus
 
 
 def test_old_runs_keep_only_their_counts(cluster: SuiteCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(handlers, "MAX_KEPT_RUNS_OF_SUITE", 3)
+    monkeypatch.setattr(suite_run_history, "MAX_KEPT_RUNS_OF_SUITE", 3)
     cluster.complete(suite_of(DOWN, name="other"), "other")
     whole_run = cluster.state.finished_suite_runs["other"]
     # There is room for four runs, of which two have their entries.
     entry_bytes = len(pack(whole_run.entries))
-    monkeypatch.setattr(handlers, "MAX_FINISHED_SUITE_RUNS_BYTES", 4 * whole_run.reserved_bytes - 3 * entry_bytes // 2)
+    monkeypatch.setattr(
+        suite_run_history, "MAX_FINISHED_SUITE_RUNS_BYTES", 4 * whole_run.reserved_bytes - 3 * entry_bytes // 2
+    )
     for number in range(4):
         cluster.complete(suite_of(SLOW), f"run-{number}")
     views = [cluster.view(run_id) for run_id in cluster.state.finished_suite_runs]
