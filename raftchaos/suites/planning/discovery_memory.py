@@ -7,6 +7,7 @@ host name all stay known when a later watch misses them.
 import copy
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from ipaddress import ip_address
 from typing import Final
 
 from msgspec.structs import replace
@@ -14,6 +15,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.state.seen_services import SeenLink, SeenService, SeenServices
 from raftchaos.cluster.state_machine.commands import RecordSeenServices
 from raftchaos.common import limits
+from raftchaos.common.network.moved_addresses import MOVED_NETWORKS
 from raftchaos.common.records.record import pack
 from raftchaos.common.schema.names import is_name, sanitize_name
 from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH
@@ -97,8 +99,11 @@ def _merge_links(earlier_links: Iterable[SeenLink], links: Sequence[ServiceLink]
     # A watch without a lookup knows a dependency only by its address, and one with a lookup by its name.
     names_by_address = {address: link.dependency for link in known.values() for address in _other_addresses(link)}
     links_by_name: dict[str, list[ServiceLink]] = defaultdict(list)
+    host_names = {link.host_name for link in known.values() if link.host_name is not None}
     for link in links:
-        links_by_name[names_by_address.get(link.dependency, link.dependency)].append(link)
+        name = names_by_address.get(link.dependency, link.dependency)
+        if name in known or not _is_moved_by_fault(link, host_names):
+            links_by_name[name].append(link)
     for name, same_links in links_by_name.items():
         known[name] = _merge_link(known.get(name), _seen_link(name, same_links, day))
     for link in list(known.values()):
@@ -107,6 +112,14 @@ def _merge_links(earlier_links: Iterable[SeenLink], links: Sequence[ServiceLink]
                 known[link.dependency] = _merge_link(unnamed, known[link.dependency])
     latest = sorted(known.values(), key=lambda link: (-link.seen_day, link.dependency))[:MAX_SERVICE_DEPENDENCIES]
     return tuple(sorted(latest, key=lambda link: link.dependency))
+
+
+def _is_moved_by_fault(link: ServiceLink, known_host_names: set[str]) -> bool:
+    """Return whether a link seems to lead to the address that `address_change` has given one of some host names."""
+    hosts = [ip_address(address.host) for address in link.addresses]
+    has_moved_addresses = bool(hosts) and all(host in MOVED_NETWORKS[host.version] for host in hosts)
+    # A watch that has missed the lookup does not know the name.
+    return has_moved_addresses and not known_host_names.isdisjoint(link.host_names or known_host_names)
 
 
 def _other_addresses(link: SeenLink) -> list[str]:

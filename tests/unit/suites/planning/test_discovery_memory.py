@@ -78,3 +78,12 @@ def test_an_ambiguous_alias_selects_nothing_but_excludes_everything() -> None:
     system = SeenSystem({name: seen_service(name, aliases=("web",)) for name in ("a/web", "b/web")})
     assert (system.full_name("web"), system.all_names("web")) == ("web", {"web", "a/web", "b/web"})
     assert (system.knows("web"), system.knows("wbe")) == (True, False)
+
+
+@pytest.mark.parametrize("name", [NAME, "198.18.0.7:5432"])
+def test_the_address_to_which_a_fault_has_moved_a_dependency_is_no_new_link(name: str) -> None:
+    usual = map_of_links(service_link("shop", "db", host_names=("db.example",)))
+    moved = map_of_links(outside(name, "198.18.0.7"))
+    assert [link.dependency for link in after(usual, moved)["shop"].links] == ["db"]
+    # Some networks use these addresses themselves.
+    assert [link.dependency for link in after(moved)["shop"].links] == [name]
