@@ -27,8 +27,6 @@ class CellDefinition(Record, frozen=True, array_like=True):
     """The start of the `raftchaos run` that has submitted the experiment among others, which identifies that run."""
     source_digest: _Text | None = None
     """A hash of the documents that this run has read. `run --resume` repeats an experiment that was edited since."""
-    release: _Text | None = None
-    """The `MappedService.release` of the service when a suite run started the experiment, if that was known."""
 
     def overlaps(self, other: CellDefinition) -> bool:
         """Return whether two cells have a service or a dependency in common, so that they must not run at once."""

@@ -3,6 +3,8 @@
 import zlib
 from random import Random
 
+from msgspec.structs import replace
+
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import SuiteEntry, SuiteRun
 from raftchaos.cluster.state.task_summary import FinishedTask
@@ -72,7 +74,7 @@ class SimulatedSurroundings:
         if not experiment.services or experiment.cell is None:
             return experiment
         await self._machine.wait(0.01, 0.3)
-        return simulated_experiment(experiment.name, experiment.cell, self._rng)
+        return replace(simulated_experiment(experiment.name, experiment.cell, self._rng), release=experiment.release)
 
     async def check_targets(self, task: str, experiment: ResolvedOrchestration) -> None:
         """Accept an experiment, unless a node happens to be busy."""

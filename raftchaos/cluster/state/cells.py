@@ -140,6 +140,8 @@ class StoredCell(Record, frozen=True, array_like=True):
     history: CellHistory = CellHistory()
     size_bytes: Count | None = None
     """The encoded size, so that no command has to encode all cells. None in a cell of a release before 0.6.0."""
+    release: _Text | None = None
+    """The release of the service in the latest task, if it was known."""
 
     def with_size(self) -> StoredCell:
         """Return the cell with its present size."""

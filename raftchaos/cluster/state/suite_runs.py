@@ -121,6 +121,8 @@ class SuiteEntry(Record, frozen=True, omit_defaults=True):
     restarts: tuple[ServiceRestart, ...] = ()
     may_restart_service: bool = False
     """Whether there is a consent to restart the service if the experiment leaves it broken."""
+    release: ServiceName | None = None
+    """The release of the cell's service, if it is known."""
     is_excluded: bool = False
     """Whether the suite excludes the experiment, or no longer has it."""
 

@@ -73,7 +73,7 @@ def _result_of(
         ended_ms=now_ms if summary is None else summary.ended_ms,
         verdict=verdict,
         outcome=(CellOutcome.UNKNOWN if judgment is None else judgment.outcome).value,
-        release=cell.definition.release,
+        release=cell.release,
         was_interrupted=was_stopped and not has_shown_something,
     )
 

@@ -26,7 +26,7 @@ from raftchaos.faults.results.service_map import DependencyKind, MappedService, 
 from raftchaos.suites.planning.service_plan import ERROR_FAULTS
 
 DAY_MS: Final = 86_400_000
-_MAX_ADDRESSES: Final = 8
+_MAX_ADDRESSES: Final = 32
 _MAX_ALIASES: Final = 16
 _MAX_COMMAND_BYTES: Final = limits.MAX_COMMAND_BYTES // 2
 

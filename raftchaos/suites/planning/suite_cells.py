@@ -54,6 +54,8 @@ class SuiteCell(NamedTuple):
     may_restart_service: bool
     """Whether a run may restart its service if it leaves that broken."""
     source: ResolvedOrchestration | PlannedSource
+    release: str | None = None
+    """The release that its service was last seen to run, if that is known."""
 
     @property
     def consents(self) -> frozenset[str]:
@@ -157,7 +159,8 @@ def _completed(cell: SuiteCell, accepted: Selectors, exclusions: Exclusions, sys
     service = system.full_name(definition.service)
     release = system.services[service].release if service in system.services else None
     return cell._replace(
-        definition=replace(definition, acceptance=acceptance_of(definition, accepted, system), release=release),
+        definition=replace(definition, acceptance=acceptance_of(definition, accepted, system)),
+        release=release,
         may_restart_service=(
             cell.may_restart_service and not exclusions.reaches_protected(service, None, CellEvent.RESTART)
         ),
@@ -197,10 +200,10 @@ def self_contained(document: Json, application: Json | None) -> Json:
 def resolve_cell(suite: ResolvedSuite, cell: SuiteCell) -> ResolvedOrchestration:
     """Return the experiment of a cell. Raises `InvalidDocument` if the settings of its service do not fit together."""
     if isinstance(cell.source, ResolvedOrchestration):
-        return replace(cell.source, cell=cell.definition)
+        return replace(cell.source, cell=cell.definition, release=cell.release)
     document = self_contained(cell.source.experiment.document, cell.source.plan.application)
     experiment = parse_submission(document, f"the cell {cell.name}")
-    return replace(experiment, cell=cell.definition, impersonation=suite.impersonation)
+    return replace(experiment, cell=cell.definition, release=cell.release, impersonation=suite.impersonation)
 
 
 def without_consents(cell: SuiteCell) -> SuiteCell | None:

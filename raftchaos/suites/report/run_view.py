@@ -3,12 +3,13 @@
 from collections.abc import Sequence
 
 from raftchaos.client.messages.suites import OtherExperiment, RestartView, SuiteProgress, SuiteRunRow, SuiteRunView
+from raftchaos.cluster.state.cells import CellKey
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun
 from raftchaos.experiments.cells import MatrixCell
 from raftchaos.experiments.suites import SuiteCounts, SuiteRunStatus
 from raftchaos.suites.judging.history import position_of
-from raftchaos.suites.judging.judged_cell import decode_cell
+from raftchaos.suites.judging.standing import grounds_of_task
 from raftchaos.suites.report.cell_text import with_words
 from raftchaos.suites.report.summary import summarize
 from raftchaos.suites.runs.entries import with_all_entries
@@ -16,6 +17,7 @@ from raftchaos.suites.runs.matrix import count_cells, outlasts_its_service, run_
 from raftchaos.suites.runs.order import gone_experiments, next_attempt, overlapping_task, pending_entries
 from raftchaos.suites.runs.outcome import run_counts
 from raftchaos.suites.runs.standing import standing_matrix
+from raftchaos.suites.runs.start import key_of
 
 
 def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
@@ -39,7 +41,8 @@ def matrix_view(state: ClusterState, name: str, now_ms: int) -> SuiteRunView | N
 def _view(
     state: ClusterState, run: SuiteRun, plain_cells: Sequence[MatrixCell], counts: SuiteCounts, now_ms: int
 ) -> SuiteRunView:
-    cells = [_with_words(state, cell) for cell in plain_cells]
+    keys = {entry.experiment: key_of(entry) for entry in run.entries}
+    cells = [_with_words(state, cell, keys[cell.experiment]) for cell in plain_cells]
     comparison = run.comparison or Comparison()
     earlier_runs = _earlier_rows(state, run)
     gone = gone_experiments(run)
@@ -59,7 +62,7 @@ def _view(
         is_attended=run.options.is_attended,
         window_ends_ms=run.window_ends_ms,
         progress=_progress(state, run, now_ms) if run.outcome is None else None,
-        summary=summarize(_row(run, counts), cells, earlier_runs),
+        summary=summarize(_row(run, counts), cells, earlier_runs, is_planned=run.covers_system),
         has_details=bool(run.entries),
         cells=tuple(cells),
         other_experiments=tuple(map(_other, other_entries)),
@@ -74,11 +77,10 @@ def _view(
     )
 
 
-def _with_words(state: ClusterState, cell: MatrixCell) -> MatrixCell:
-    if cell.task is None:
+def _with_words(state: ClusterState, cell: MatrixCell, key: CellKey | None) -> MatrixCell:
+    if cell.task is None or key is None:
         return cell
-    judged = decode_cell(state.judged_cells.get(cell.task))
-    return with_words(cell, None if judged is None else judged.grounds)
+    return with_words(cell, grounds_of_task(state, key, cell.task))
 
 
 def run_rows(state: ClusterState, suite: str | None = None) -> tuple[SuiteRunRow, ...]:

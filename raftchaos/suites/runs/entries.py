@@ -115,6 +115,7 @@ def _current_entry(cell: SuiteCell, stored: SuiteEntry | None, histories: Histor
         environment=cell.environment,
         namespace=cell.namespace,
         cell=cell.definition,
+        release=cell.release,
         may_restart_service=cell.may_restart_service,
         is_excluded=False,
     )

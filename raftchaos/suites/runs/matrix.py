@@ -121,7 +121,7 @@ def _carried_over_cell(state: ClusterState, entry: SuiteEntry, stored: StoredCel
         task=result.task,
         ended_ms=result.ended_ms,
         is_carried_over=True,
-        is_of_earlier_release=has_new_release(entry.cell, result.release),
+        is_of_earlier_release=has_new_release(entry, result.release),
     )
 
 

@@ -15,7 +15,6 @@ from raftchaos.cluster.state.suite_runs import (
     SuiteRun,
 )
 from raftchaos.cluster.state.task_summary import decode_summary
-from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.cells import CellFinding
 from raftchaos.suites.judging.judged_cell import cell_of_entry
 from raftchaos.suites.runs.order import CallGraph
@@ -56,7 +55,7 @@ class HistoryReader:
             expected_ms = min(expected_ms, max(estimated_ms, self._window_ms - WINDOW_MARGIN_MS - _BEGINNING_MS))
         return EntryHistory(
             expected_ms=expected_ms,
-            is_changed=is_edited or (last_turn is not None and has_new_release(entry.cell, last_turn.release)),
+            is_changed=is_edited or (last_turn is not None and has_new_release(entry, last_turn.release)),
             last_run_ms=None if last_turn is None else self._if_plausible(last_turn.ended_ms),
             earlier=past.conclusive,
         )
@@ -91,9 +90,9 @@ class HistoryReader:
         return last_turns
 
 
-def has_new_release(cell: CellDefinition, tested_release: str | None) -> bool:
-    """Return whether a cell's service is known to run another release than the one that was tested."""
-    return None not in (cell.release, tested_release) and cell.release != tested_release
+def has_new_release(entry: SuiteEntry, tested_release: str | None) -> bool:
+    """Return whether an entry's service is known to run another release than the one that was tested."""
+    return None not in (entry.release, tested_release) and entry.release != tested_release
 
 
 def find_resumed_run(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRun | None:
@@ -148,7 +147,7 @@ def kept_results(state: ClusterState, run: SuiteRun, resumed: SuiteRun, now_ms: 
         if entry.cell is None or source.cell is None or source.result is None:
             continue
         is_edited = entry.cell.source_digest != source.cell.source_digest
-        is_changed = is_edited or has_new_release(entry.cell, source.cell.release)
+        is_changed = is_edited or has_new_release(entry, source.release)
         is_stale = is_changed or source.result.ended_ms < oldest_ms or _is_superseded(state, entry, source.result)
         is_final = source.result.is_conclusive and not source.result.should_repeat and not is_stale
         is_breaker = entry.experiment in breakers

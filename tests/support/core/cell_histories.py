@@ -53,9 +53,10 @@ class TrackedCell:
         self._summary = _summary()
         self._count = 0
 
-    def edit(self, **changes: Any) -> None:
-        """Change the definition for the next tasks."""
-        self.stored = replace(self.stored, definition=replace(self.stored.definition, **changes))
+    def edit(self, *, release: str | None = None, **changes: Any) -> None:
+        """Change the definition, or the service's release, for the next tasks."""
+        definition = replace(self.stored.definition, **changes)
+        self.stored = replace(self.stored, definition=definition, release=release or self.stored.release)
 
     def add(self, status: TaskStatus = TaskStatus.COMPLETED, **changes: Any) -> CellJudgment:
         """Record a result, which is a pass unless stated otherwise, and return its judgment as it is stored."""

@@ -262,7 +262,13 @@ class SuiteCluster(StateMachineDriver):
         if not experiment.services:
             return experiment
         # The simulated nodes have no services, so a planned cell gets a step that they can run.
-        return orchestration("parallel", step("one", self.planned_seconds), name=experiment.name, cell=experiment.cell)
+        return orchestration(
+            "parallel",
+            step("one", self.planned_seconds),
+            name=experiment.name,
+            cell=experiment.cell,
+            release=experiment.release,
+        )
 
     async def _check_targets(self, task: str, experiment: ResolvedOrchestration) -> None:
         pass

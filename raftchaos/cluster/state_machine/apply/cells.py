@@ -63,6 +63,7 @@ def note_finished_task(transaction: Transaction, task: Task) -> None:
         namespace=experiment.namespace if follows_old_rules else cell_namespace(experiment.namespace, definition),
         definition=definition,
         task=task.id,
+        release=experiment.release,
     )
     if earlier := transaction.cells.get(cell.key):
         # A task of a schedule or of a single file must not erase the only trace of a run that has stopped.

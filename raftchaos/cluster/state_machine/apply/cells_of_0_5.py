@@ -13,9 +13,8 @@ from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.common.records.record import pack
 
 _MAX_CELLS_BYTES: Final = 512 * 1024
-# The numbers of fields that the records had.
-_DEFINITION_FIELDS: Final = 6
 _RESULT_FIELDS: Final = 4
+"""The number of fields that a `CellResult` had."""
 
 
 def follows_old_rules(transaction: Transaction) -> bool:
@@ -38,8 +37,7 @@ def _old_size(cell: StoredCell) -> int:
     results = (history.latest, history.conclusive, history.previous)
     old_results = (None if result is None else astuple(result)[:_RESULT_FIELDS] for result in results)
     old_history = (*old_results, history.failing_since_ms)
-    old_definition = astuple(cell.definition)[:_DEFINITION_FIELDS]
-    return len(pack((cell.experiment, cell.environment, cell.namespace, old_definition, cell.task, old_history)))
+    return len(pack((cell.experiment, cell.environment, cell.namespace, cell.definition, cell.task, old_history)))
 
 
 def upgrade_cells(transaction: Transaction) -> None:

@@ -25,6 +25,7 @@ from raftchaos.cluster.state_machine.apply.access import (
     pin_key,
     revoke_directory,
 )
+from raftchaos.cluster.state_machine.apply.cells_of_0_5 import upgrade_cells
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.common import limits
 from raftchaos.common.events import EventType
@@ -45,6 +46,7 @@ def leader_started(transaction: Transaction, command: commands.LeaderStarted) ->
         data = {"leader": command.leader, "term": command.term}
         transaction.emit(EventType.LEADER_CHANGED, data, node=command.leader)
     transaction.leadership = (command.term, command.leader, transaction.context.wall_ms)
+    upgrade_cells(transaction)
     return results.ok(term=command.term)
 
 

@@ -121,7 +121,12 @@ def _entry_that_is_due(run: SuiteRun, attempt: Attempt, planned: SuiteEntry | No
     entry = run.entry(attempt.experiment)
     if planned is not None and not attempt.is_restart:
         description = SuiteEntry(
-            attempt.experiment, planned.environment, planned.namespace, planned.cell, planned.history
+            attempt.experiment,
+            planned.environment,
+            planned.namespace,
+            planned.cell,
+            planned.history,
+            release=planned.release,
         )
         if len(pack(description)) > MAX_NEW_ENTRY_BYTES:
             return None

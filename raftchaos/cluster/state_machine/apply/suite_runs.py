@@ -255,7 +255,7 @@ def _kept_entries(
         if source is None or source.result is None:
             continue
         # A result stays with the version of the experiment, and with the release, that it was got for.
-        entry = SuiteEntry(source.experiment, source.environment, source.namespace, source.cell)
+        entry = SuiteEntry(source.experiment, source.environment, source.namespace, source.cell, release=source.release)
         if transaction.context.is_before_0_6:
             entry = entries.get(kept.experiment, entry)
         broken_service = source.result.broken_service if kept.is_still_broken else None
