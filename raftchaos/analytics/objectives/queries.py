@@ -26,7 +26,8 @@ class ObjectiveQueries:
     """The counterparts of the methods of `AdvancedAnalyticsEngine` with the same names, for one objective.
 
     A `metric` needs only as many labels as select one series. All methods raise NotFound if it selects none, and
-    UsageError if it selects several. The analyses also raise it for a short series, and a forecast for a stale one.
+    UsageError if it selects several. The analyses also raise it for a short series, and all but the decomposition for
+    a stale one.
     """
 
     def __init__(self, objective: TrackedObjective) -> None:
@@ -43,6 +44,7 @@ class ObjectiveQueries:
         """Return a function that finds the trend from `start` to `end`."""
         tracked = self._find(metric)
         # Within a short range, the flank of a season looks like a trend. Earlier readings reveal the season.
+        _check_current(tracked, end)
         series = self._fault_free(tracked, -math.inf, end, step)
         if series.between(start, end).reading_count < MIN_READINGS:
             series = self._fault_free(tracked, start, end, step)
@@ -87,12 +89,7 @@ class ObjectiveQueries:
     ) -> Callable[[], Forecast]:
         """Return a function that forecasts the `horizon` minutes after `end`."""
         tracked = self._find(metric)
-        if tracked.is_stale(end):
-            age_minutes = (end - tracked.readings.newest_at) / MINUTE
-            raise UsageError(
-                f"{tracked.metric} is stale: its last reading is {age_minutes:.0f} minutes old",
-                hint="`raftchaos analytics insights` says why",
-            )
+        _check_current(tracked, end)
         series = self._fault_free(tracked, start, end, step)
         return partial(forecast_metric, tracked.descriptor(), series, end, horizon * MINUTE, periods, tracked.limits)
 
@@ -119,6 +116,16 @@ class ObjectiveQueries:
                 "otherwise, use a longer time range or a shorter step",
             )
         return series
+
+
+def _check_current(tracked: ObjectiveSeries, end: float) -> None:
+    """Raise `UsageError` for a stale series, since its trend or its forecast would be taken for the present one."""
+    if tracked.is_stale(end):
+        age_minutes = (end - tracked.readings.newest_at) / MINUTE
+        raise UsageError(
+            f"{tracked.metric} is stale: its last reading is {age_minutes:.0f} minutes old",
+            hint="`raftchaos analytics insights` says why",
+        )
 
 
 def _decompose_countdown(metric: MetricDescriptor, series: Series) -> Decomposition:

@@ -12,11 +12,12 @@ its own record of the task.
 import hashlib
 from typing import Any, Final
 
-from msgspec import field
+from msgspec import Raw, field, msgpack
+from msgspec.structs import replace
 
 from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.cluster.state.runs import Effect, Run
-from raftchaos.common.records.record import Count, Finite, Record, unpack
+from raftchaos.common.records.record import Count, Finite, Record, pack, unpack
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.reasons.explanation import Explanation
@@ -136,6 +137,18 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
             effects=run.effects,
             target_loss=run.target_loss,
         )
+
+
+def encode_summary(summary: FinishedTask) -> bytes:
+    """Encode a summary as earlier releases did, so that a replayed entry of their logs gives the same bytes.
+
+    msgspec sizes the header of a map by the number of fields that its class has, and `Evaluation` has outgrown the
+    short header that those releases wrote.
+    """
+    if summary.evaluation == Evaluation():
+        return pack(summary)
+    evaluation = Raw(msgpack.encode(msgpack.decode(pack(summary.evaluation))))
+    return pack(replace(summary, evaluation=evaluation))
 
 
 def decode_summary(data: bytes) -> FinishedTask:

@@ -17,7 +17,7 @@ from raftchaos.cluster.state.dedup import ResultCache
 from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.cluster.state.progress import Progress
 from raftchaos.cluster.state.runs import Run
-from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
+from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary, encode_summary
 from raftchaos.cluster.state_machine import commands, snapshot
 from raftchaos.cluster.state_machine.apply import outbox, reverts
 from raftchaos.cluster.state_machine.apply.dispatch import ApplyOutcome, apply
@@ -27,7 +27,7 @@ from raftchaos.common.errors import UnsupportedFormat, UsageError
 from raftchaos.common.identity.callers import Caller
 from raftchaos.common.records.formats import EARLIER_BUILD_HINT
 from raftchaos.common.records.migrations import is_scan_in_16
-from raftchaos.common.records.record import from_plain, pack
+from raftchaos.common.records.record import from_plain
 from raftchaos.common.text import clip
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.leader.planning.ending import summarize
@@ -201,7 +201,7 @@ class _Replay:
         """Return the state after the last command, with the sizes that this release expects."""
         # The summary of an earlier release may be larger in this release's encoding.
         finished_tasks = {
-            task_id: pack(fit_summary(decode_summary(summary)))
+            task_id: encode_summary(fit_summary(decode_summary(summary)))
             for task_id, summary in self._state.finished_tasks.items()
         }
         tasks = {

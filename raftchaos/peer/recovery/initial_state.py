@@ -12,7 +12,7 @@ from raftchaos.cluster.state.host_settings import HostSettings
 from raftchaos.cluster.state.ownership import all_schedules
 from raftchaos.cluster.state.problems import SuspensionCause, WorkKind
 from raftchaos.cluster.state.progress import Progress
-from raftchaos.cluster.state.task_summary import decode_summary
+from raftchaos.cluster.state.task_summary import decode_summary, encode_summary
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
 from raftchaos.cluster.state_machine import commands, snapshot
 from raftchaos.cluster.state_machine.apply import host_settings, objectives, outbox, reverts, suite_runs, suspensions
@@ -20,7 +20,6 @@ from raftchaos.cluster.state_machine.apply.tasks import finish, stop_redirects, 
 from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.cluster.state_machine.version_gate import parse_version
-from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.reasons.execution import RestoredFromBackup
 from raftchaos.experiments.reasons.explanation import Explanation
@@ -81,7 +80,7 @@ def prepare_restored_state(data: bytes, wall_ms: int) -> RestoredState:
     transaction = Transaction(backup.state, EntryContext(index, wall_ms, 0))
     for task_id, encoded in backup.state.finished_tasks.items():
         # The summary of an earlier release may be larger in this release's encoding.
-        transaction.finished_tasks.put(task_id, pack(fit_summary(decode_summary(encoded))))
+        transaction.finished_tasks.put(task_id, encode_summary(fit_summary(decode_summary(encoded))))
     unfinished_task_ids = tuple(sorted(transaction.tasks))
     for task_id in unfinished_task_ids:
         _halt_task(transaction, task_id)
