@@ -414,7 +414,7 @@ def finish_task(transaction: Transaction, command: commands.FinishTask) -> Comma
     if not transitions.is_legal_for_task(task.status, command.kind, summary.status):
         return results.refuse(results.REFUSED, f"the task {task.id} is {task.status}, and cannot be {summary.status}")
     is_too_large = (
-        len(encode_summary(summary)) > limits.MAX_FINISHED_TASK_BYTES
+        len(task_summary.encode_summary(summary)) > limits.MAX_FINISHED_TASK_BYTES
         or len(pack(summary.explanation)) > limits.MAX_TASK_REASONS_BYTES
     )
     if summary.id != task.id or is_too_large:
@@ -480,7 +480,7 @@ def finish(transaction: Transaction, summary: task_summary.FinishedTask) -> None
     # Add the verdict to the event that `transition_task` has just emitted.
     status_event = transaction.events.pop()
     transaction.events.append(replace(status_event, data={**status_event.data, "verdict": str(summary.verdict)}))
-    transaction.finished_tasks.put(task.id, encode_summary(summary))
+    transaction.finished_tasks.put(task.id, task_summary.encode_summary(summary))
     transaction.tasks.drop(task.id)
     transaction.task_revisions.drop(task.id)
     for run in transaction.runs_of(task.id):
