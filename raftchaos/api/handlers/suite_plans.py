@@ -62,8 +62,10 @@ async def propose_suite(context: Context, request: web.Request) -> web.StreamRes
     await watch_and_remember(context, body.seconds)
     suite = (await resolve_suite(context, document)).suite
     system = await compute_view(SeenSystem, context.services.state.seen_services)
-    added = await compute_view(find_untested, suite, system, context.now_ms())
-    document = _with_additions(document, await compute_view(find_additions, suite, system, context.now_ms()))
+    saved_suites = _saved_suites(context.services.state)
+    added = await compute_view(find_untested, suite, system, context.now_ms(), saved_suites)
+    additions = await compute_view(find_additions, suite, system, context.now_ms(), saved_suites)
+    document = _with_additions(document, additions)
     suite = (await resolve_suite(context, document)).suite
     view = await compute_view(_plan_view, context.services.state, suite, context.now_ms(), None)
     has_suite = bool(view.cells) or body.document is not None
@@ -137,7 +139,12 @@ async def _check_objectives(context: Context, suite: ResolvedSuite, cells: Seque
 
 
 def _plan_view(state: ClusterState, suite: ResolvedSuite, now_ms: int, cell_name: str | None) -> SuitePlanView:
-    return plan_view(suite, state.seen_services, environments_of(state.nodes.values()), now_ms, cell_name)
+    environments = environments_of(state.nodes.values())
+    return plan_view(suite, state.seen_services, environments, now_ms, cell_name, _saved_suites(state))
+
+
+def _saved_suites(state: ClusterState) -> list[ResolvedSuite]:
+    return [saved.suite for saved in state.suites.values()]
 
 
 def _document_to_extend(body: SuiteProposalBody) -> dict[str, Any]:

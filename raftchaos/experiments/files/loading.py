@@ -50,7 +50,7 @@ def load_user_files(
         # validation has failed without them.
         packages.load()
         documents = load_files(texts, overrides, application_files)
-    variable_names = {name for document in documents for name in document.data["spec"].get("variables", ())}
+    variable_names = {name for document in documents for name in document.data.get("spec", {}).get("variables", ())}
     for name in settings.keys() - variable_names:
         raise UsageError(
             f"cannot apply --set {name}: the files define no such variable", hint=spelling_hint(name, variable_names)

@@ -28,7 +28,12 @@ from raftchaos.verdicts.results.tasks import RefusalView
 
 
 def plan_view(
-    suite: ResolvedSuite, seen: SeenServices, environments: Mapping[str, str], now_ms: int, cell_name: str | None = None
+    suite: ResolvedSuite,
+    seen: SeenServices,
+    environments: Mapping[str, str],
+    now_ms: int,
+    cell_name: str | None = None,
+    saved_suites: Sequence[ResolvedSuite] = (),
 ) -> SuitePlanView:
     """Return the plan of a suite, with the experiment of one cell if `cell_name` is given.
 
@@ -45,7 +50,7 @@ def plan_view(
         estimated_seconds=sum(cell.estimated_seconds for cell in cells),
         window_seconds=suite.window_seconds,
         runs_per_pass=_count_runs(cells, suite.window_seconds),
-        untested=tuple(find_untested(suite, system, now_ms)),
+        untested=tuple(find_untested(suite, system, now_ms, saved_suites)),
         unknown_names=tuple(find_unknown_names(suite.plan, system)),
         left_out_services=tuple(_left_out_services(suite, cells, system, now_ms)),
         left_out_events=tuple(dict.fromkeys(_left_out_events(suite.plan, system, environments))),

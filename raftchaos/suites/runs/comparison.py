@@ -57,7 +57,8 @@ def with_current_comparison(state: ClusterState, run: SuiteRun, now_ms: int) -> 
 
 def _with_untested(comparison: Comparison, suite: ResolvedSuite, state: ClusterState, now_ms: int) -> Comparison:
     """Return a comparison with what a suite leaves untested, by all that discovery has seen."""
-    untested = find_untested(suite, SeenSystem(state.seen_services), now_ms)
+    saved_suites = [saved.suite for saved in state.suites.values()]
+    untested = find_untested(suite, SeenSystem(state.seen_services), now_ms, saved_suites)
     return replace(comparison, untested=_first_that_fit(untested), untested_count=len(untested))
 
 

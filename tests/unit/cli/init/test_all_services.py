@@ -122,7 +122,7 @@ def test_a_repetition_adds_what_is_new_and_keeps_every_edit(project: Project, ma
 @pytest.mark.parametrize("name", ["nightly.yml", "suite.json"])
 def test_a_suite_is_extended_in_whichever_file_it_is(project: Project, name: str) -> None:
     project.folder.mkdir()
-    document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosSuite", "metadata": {"name": "nightly"}, "spec": {}}
+    document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosSuite", "metadata": {"name": "nightly"}}
     (project.folder / name).write_text(json.dumps(document) if name.endswith("json") else yaml.safe_dump(document))
     project.init()
     assert list(project.contents()) == [name]
