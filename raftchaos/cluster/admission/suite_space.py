@@ -26,6 +26,10 @@ _MAX_RESTARTS: Final = MAX_ATTEMPTS + 1  # One may follow the result that a resu
 _ENTRY_GROWTH_BYTES: Final = (
     _HISTORY_BYTES + MAX_RESULT_BYTES + limits.MAX_REASON_LENGTH + _MAX_RESTARTS * _RESTART_BYTES
 )
+_COUNTS_SINCE_0_6_BYTES: Final = sum(map(len, map(pack, ("outdated", 0, "weaker", 0, "refreshed", None))))
+"""The size of the fields that the counts of an earlier release's run get when they are read."""
+_RESULT_SINCE_0_6_BYTES: Final = 2
+"""The size of the two fields that each of its `CellResult`s gets."""
 
 
 def max_saved_bytes(saved: SavedSuite) -> int:
@@ -47,6 +51,15 @@ def max_run_bytes(run: SuiteRun) -> int:
 def max_run_bytes_before_0_6(new_run: SuiteRun) -> int:
     """Return what earlier releases have reserved for a new run: the worst case of all its entries."""
     return _OVERHEAD_BYTES + len(pack(new_run)) + MAX_COMPARISON_BYTES + len(new_run.entries) * _ENTRY_GROWTH_BYTES
+
+
+def run_bytes(run: SuiteRun) -> int:
+    """Return the size of a run. One that an earlier release has finished counts with the size that it had there."""
+    size = len(pack(run))
+    if run.outcome is None or run.outcome.counts.refreshed is not None:
+        return size
+    earlier_result_count = sum(entry.history.earlier is not None for entry in run.entries)
+    return size - _COUNTS_SINCE_0_6_BYTES - earlier_result_count * _RESULT_SINCE_0_6_BYTES
 
 
 def used_bytes(state: ClusterState) -> int:

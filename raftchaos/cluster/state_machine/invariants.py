@@ -9,6 +9,7 @@ A run is *open* until it has ended. A slot has at most one open run.
 from collections.abc import Iterable, Iterator
 from itertools import product
 
+from raftchaos.cluster.admission import suite_space
 from raftchaos.cluster.admission.blast_radius import fault_keys, nodes_of, pods_of, runs_in_blast_radius
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.objectives import MAX_CANDIDATES, is_live
@@ -21,7 +22,6 @@ from raftchaos.cluster.state.runs import ANY_NODE, Run
 from raftchaos.cluster.state.suite_runs import MAX_FINISHED_SUITE_RUNS, MAX_SUITES, MAX_UNFINISHED_SUITE_RUNS
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.common import limits
-from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
 from raftchaos.experiments.statuses import CoordinationMode, TaskStatus
 
@@ -245,8 +245,8 @@ def _check_suite_runs(state: ClusterState) -> Iterator[str]:
         if state.halted and run.stop_reason is None:
             yield f"the cluster is halted and the suite run {run.id} is {run.status}"
     for run in (*state.suite_runs.values(), *state.finished_suite_runs.values()):
-        if len(pack(run)) > run.reserved_bytes:
-            yield f"the suite run {run.id} takes {len(pack(run))} bytes, but has reserved {run.reserved_bytes}"
+        if (size := suite_space.run_bytes(run)) > run.reserved_bytes:
+            yield f"the suite run {run.id} takes {size} bytes, but has reserved {run.reserved_bytes}"
 
 
 def _check_sizes(state: ClusterState) -> Iterator[str]:

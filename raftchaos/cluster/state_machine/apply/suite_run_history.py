@@ -8,6 +8,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.cluster.admission import suite_space
 from raftchaos.cluster.state.suite_runs import (
     MAX_FINISHED_SUITE_RUNS,
     MAX_FINISHED_SUITE_RUNS_BYTES,
@@ -15,7 +16,6 @@ from raftchaos.cluster.state.suite_runs import (
     SuiteRun,
 )
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
-from raftchaos.common.records.record import pack
 
 _RESERVATION_BYTES: Final = 24
 """The size of the field `reserved_bytes`, which the size that it holds must include."""
@@ -54,5 +54,5 @@ def drop_details(transaction: Transaction, wanted_bytes: int, spared_run: str | 
 
 
 def _put(transaction: Transaction, run: SuiteRun) -> None:
-    size = len(pack(replace(run, reserved_bytes=0))) + _RESERVATION_BYTES
+    size = suite_space.run_bytes(replace(run, reserved_bytes=0)) + _RESERVATION_BYTES
     transaction.finished_suite_runs.put(run.id, replace(run, reserved_bytes=size))
