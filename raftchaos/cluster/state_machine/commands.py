@@ -618,6 +618,8 @@ class FinishSuiteRun(LeaderCommand, frozen=True):
     excluded: tuple[str, ...] = ()
     """The experiments of the run's entries that its suite excludes, or no longer has."""
     revision: Count = 0
+    comparison: Comparison | None = None
+    """The comparison from which the outcome was computed. With None, the run keeps the one that it began with."""
 
 
 class AddFreeze(Command, frozen=True):

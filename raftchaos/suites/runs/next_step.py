@@ -110,4 +110,6 @@ def _finish(state: ClusterState, run: SuiteRun, now_ms: int) -> commands.FinishS
     excluded = [entry.experiment for entry in state.suite_runs[run.id].entries if entry.experiment not in included]
     run = with_current_comparison(state, run, now_ms)
     outcome = run_outcome(state, run, now_ms)
-    return commands.FinishSuiteRun(state.term, run.id, outcome, run.stop_reason, tuple(excluded), run.revision)
+    return commands.FinishSuiteRun(
+        state.term, run.id, outcome, run.stop_reason, tuple(excluded), run.revision, run.comparison
+    )

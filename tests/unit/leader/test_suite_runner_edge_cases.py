@@ -12,7 +12,7 @@ from raftchaos.cluster.state_machine.apply import suite_run_history
 from raftchaos.common import limits
 from raftchaos.common.errors import Refused
 from raftchaos.experiments.statuses import TaskStatus
-from raftchaos.experiments.suites import StopReason
+from raftchaos.experiments.suites import StopReason, SystemPart
 from raftchaos.faults.spec.resolved import ResolvedFault
 from raftchaos.suites.planning.discovery_memory import DAY_MS
 from raftchaos.suites.report.run_view import matrix_view
@@ -145,7 +145,7 @@ def test_the_exit_code_counts_a_link_that_a_later_watch_of_the_run_has_seen(clus
     cluster.service_map = system_of({"shop": ["db", "bank"]})
     cluster.elect()
     view = cluster.wait()
-    assert (view.counts.untested, view.exit_code) == (1, 4)
+    assert (view.untested, view.counts.untested, view.exit_code) == ((SystemPart("shop", "bank"),), 1, 4)
 
 
 # ---- Exclusions

@@ -281,6 +281,7 @@ def finish_suite_run(transaction: Transaction, command: commands.FinishSuiteRun)
         plan=None if run.suite is None or run.suite.plan == SuitePlan() else run.suite.plan,
         entries=tuple(replace(each, is_excluded=True) if each.experiment in excluded else each for each in run.entries),
         options=SuiteRunOptions(run.options.is_attended, run.options.resume),
+        comparison=command.comparison or run.comparison,
         ended_ms=transaction.context.wall_ms,
         outcome=command.outcome,
     )
