@@ -12,8 +12,9 @@ from collections.abc import Iterator, Mapping
 from typing import Any, Final, NamedTuple
 
 import yaml
-lazy from ruamel.yaml import YAML, YAMLError
+lazy from ruamel.yaml import YAML
 lazy from ruamel.yaml.comments import CommentedMap, CommentedSeq
+lazy from ruamel.yaml.error import YAMLError
 lazy from ruamel.yaml.scalarstring import DoubleQuotedScalarString, SingleQuotedScalarString
 
 _LOADER: Final[Any] = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -56,7 +57,8 @@ def update_yaml(text: str, old: Mapping[str, Any], new: Mapping[str, Any]) -> st
         return (json.dumps(new, indent=_INDENT, ensure_ascii=False) + "\n").replace("\n", line_end)
     lines = _LINE.findall(text if text.endswith(("\n", "\r")) else text + line_end)
     try:
-        root = next(node for node in yaml.compose_all(text, _LOADER) if _is_document_of(node, old))
+        mappings = (node for node in yaml.compose_all(text, _LOADER) if isinstance(node, yaml.MappingNode))
+        root = next(node for node in mappings if _is_document_of(node, old))
         if root.flow_style:
             replacements = [_round_trip(lines, root.start_mark.line, _end_line(root), 0, old, new)]
         else:

@@ -25,7 +25,9 @@ from raftchaos.experiments.suites import (
 )
 
 MAX_SUITES: Final = 50
-MAX_UNFINISHED_SUITE_RUNS: Final = 8
+MAX_UNFINISHED_SUITE_RUNS: Final = 16
+"""Enough for ten suites that are due at once."""
+MAX_UNFINISHED_SUITE_RUNS_BEFORE_0_6: Final = 8
 MAX_FINISHED_SUITE_RUNS: Final = 200
 MAX_KEPT_RUNS_OF_SUITE: Final = 26
 """The number of finished runs that are kept of one suite: half a year of weekly ones."""
@@ -205,6 +207,8 @@ class SuiteRun(Record, frozen=True, omit_defaults=True):
     stop_reason: StopReason | None = None
     ended_ms: Count | None = None
     outcome: SuiteOutcome | None = None
+    waited_ms: Count = 0
+    """How long the run has waited for earlier ones. Its time window has moved by that much."""
     revision: Count = 0
     """How often a save has replaced `suite`. A command that was planned from an earlier revision is refused."""
     plan: SuitePlan | None = None

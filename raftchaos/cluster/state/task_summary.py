@@ -145,8 +145,6 @@ def encode_summary(summary: FinishedTask) -> bytes:
     msgspec sizes the header of a map by the number of fields that its class has, and `Evaluation` has outgrown the
     short header that those releases wrote.
     """
-    if summary.evaluation == Evaluation():
-        return pack(summary)
     evaluation = Raw(msgpack.encode(msgpack.decode(pack(summary.evaluation))))
     return pack(replace(summary, evaluation=evaluation))
 

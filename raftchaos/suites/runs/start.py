@@ -36,7 +36,8 @@ class HistoryReader:
     def __init__(self, state: ClusterState, run: SuiteRun) -> None:
         self._state = state
         self._run = run
-        self._window_ms = None if run.window_ends_ms is None else run.window_ends_ms - run.submitted_ms
+        turn_ms = run.submitted_ms + run.waited_ms
+        self._window_ms = None if run.window_ends_ms is None else run.window_ends_ms - turn_ms
 
     def history(self, entry: SuiteEntry, estimated_ms: int) -> EntryHistory:
         """Return the history of an entry. `estimated_ms` is its time if its last one is no guide."""

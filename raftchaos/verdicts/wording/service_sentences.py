@@ -185,13 +185,14 @@ def advise_on_finding(  # noqa: C901 - one case for each cause
         case ServiceCause.FAULT_NOT_MET:
             return f"These requests are cached, or do not need {dependency}. Probe a URL that calls it every time."
         case ServiceCause.ANSWERS_UNREADABLE:
-            return f"Probe a URL that calls {dependency}, as `raftchaos init --force --url URL` does."
+            return f"Probe a URL that calls {dependency}, such as one of a suite's `checks`, or of `init --force --url URL`."
         case ServiceCause.WORK_NOT_SEEN | ServiceCause.PRODUCER_MAY_HAVE_PAUSED if has_audit:
             return "Check that the service still does the work behind these messages. The audit has not decided that."
         case ServiceCause.WORK_NOT_SEEN | ServiceCause.PRODUCER_MAY_HAVE_PAUSED:
             return (
                 "Check that the service still does its work. If that is to process jobs, an audit tells a stopped "
-                f"worker from an idle one: repeat init with --force {fixes.AUDIT_EXAMPLE}."
+                f"worker from an idle one: give it an `audit` in the suite's file, or repeat init with --force "
+                f"{fixes.AUDIT_EXAMPLE}."
             )
         case ServiceCause.PROCESS_MISSING:
             return "Check in the service's log whether that process was meant to end. If not, restart the service."

@@ -274,6 +274,13 @@ def test_the_nights_of_fifty_services_cover_their_thousand_cells_in_turn(cluster
     assert counts.passed == 1000
 
 
+def test_ten_suites_that_are_due_together_each_get_their_whole_window(cluster):
+    cluster.planned_seconds = 30
+    for number in range(10):
+        cluster.begin(planned_suite(SHOP, f"suite-{number}", skip=ONLY_SLOW, windowSeconds=60), f"run-{number}")
+    assert [cluster.wait(f"run-{number}").exit_code for number in range(10)] == 10 * [0]
+
+
 def test_experiments_without_a_cell_take_turns_with_the_others(cluster):
     own = [orchestration("parallel", step("one", 20), name=name) for name in ("first", "second")]
     suite = suite_of(*own, cell_experiment("shop-db-slow", seconds=20), window_seconds=60)

@@ -14,6 +14,7 @@ from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state.suite_runs import (
     MAX_COMPARISON_BYTES,
     MAX_UNFINISHED_SUITE_RUNS,
+    MAX_UNFINISHED_SUITE_RUNS_BEFORE_0_6,
     KeptResult,
     SuiteEntry,
     SuiteRun,
@@ -90,7 +91,8 @@ def check_secrets(suite: ResolvedSuite) -> CommandResult | None:
 def _check_submission(transaction: Transaction, suite: ResolvedSuite) -> CommandResult | None:
     if len({experiment.name for experiment in suite.experiments}) < len(suite.experiments):
         return results.refuse(results.USAGE, f"two experiments of the suite {suite.name} have the same name")
-    if len(transaction.suite_runs) >= MAX_UNFINISHED_SUITE_RUNS:
+    is_old = transaction.context.is_before_0_6
+    if len(transaction.suite_runs) >= (MAX_UNFINISHED_SUITE_RUNS_BEFORE_0_6 if is_old else MAX_UNFINISHED_SUITE_RUNS):
         return results.refuse(
             results.REFUSED,
             f"there are {len(transaction.suite_runs)} unfinished runs of suites, which is the maximum",
@@ -142,7 +144,7 @@ def with_saved_suite(run: SuiteRun, suite: ResolvedSuite) -> SuiteRun:
     entries = {experiment.name: _new_entry(experiment) for experiment in suite.experiments} | begun
     window_ends_ms = run.window_ends_ms
     if suite.window_seconds is not None:
-        latest_end_ms = run.submitted_ms + int(1000 * suite.window_seconds)
+        latest_end_ms = run.submitted_ms + run.waited_ms + int(1000 * suite.window_seconds)
         window_ends_ms = min(window_ends_ms or latest_end_ms, latest_end_ms)
     changed = replace(
         run,
@@ -285,11 +287,22 @@ def finish_suite_run(transaction: Transaction, command: commands.FinishSuiteRun)
         ended_ms=transaction.context.wall_ms,
         outcome=command.outcome,
     )
+    was_first = run.id == next(iter(transaction.suite_runs))
     transaction.suite_runs.drop(run.id)
+    if was_first and not transaction.context.is_before_0_6:
+        _give_next_run_its_turn(transaction)
     suite_run_history.add(transaction, finished)
     data = {"suite": run.name, "suiteRun": run.id, "stopReason": to_plain(run.stop_reason), **to_plain(command.outcome)}
     transaction.emit(EventType.SUITE_RUN_ENDED, data)
     return results.ok(suiteRun=run.id)
+
+
+def _give_next_run_its_turn(transaction: Transaction) -> None:
+    """Move the window of the oldest waiting run. Of the suites that share an hour, only one would otherwise run."""
+    if (run := next(iter(transaction.suite_runs.values()), None)) is not None:
+        waited_ms = max(transaction.context.wall_ms - run.submitted_ms, 0)
+        window_ends_ms = None if run.window_ends_ms is None else run.window_ends_ms + waited_ms
+        transaction.suite_runs.put(run.id, replace(run, waited_ms=waited_ms, window_ends_ms=window_ends_ms))
 
 
 def _result_for_known_run(transaction: Transaction, run_id: str) -> CommandResult:
