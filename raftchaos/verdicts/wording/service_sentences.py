@@ -185,7 +185,7 @@ def advise_on_finding(  # noqa: C901 - one case for each cause
         case ServiceCause.FAULT_NOT_MET:
             return f"These requests are cached, or do not need {dependency}. Probe a URL that calls it every time."
         case ServiceCause.ANSWERS_UNREADABLE:
-            return f"Probe a URL that calls {dependency}, such as one of a suite's `checks`, or of `init --force --url URL`."
+            return f"Probe a URL that calls {dependency}, with a suite's `checks` or `init --force --url URL`."
         case ServiceCause.WORK_NOT_SEEN | ServiceCause.PRODUCER_MAY_HAVE_PAUSED if has_audit:
             return "Check that the service still does the work behind these messages. The audit has not decided that."
         case ServiceCause.WORK_NOT_SEEN | ServiceCause.PRODUCER_MAY_HAVE_PAUSED:
