@@ -9,14 +9,17 @@ from docs.pages.docstrings import docstring_summary, name_table_section, type_se
 from raftchaos.analytics.results.moved import ReturnState
 from raftchaos.client.messages.suite_summary import ChangeKind, SuiteSummary
 from raftchaos.experiments.cells import (
+    CellFigures,
     CellFinding,
     CellOutcome,
     CellPosition,
     CellStatus,
     FaultKind,
+    Figure,
     Harm,
     MatrixCell,
     PastResult,
+    Weakening,
 )
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.verdicts.results.diagnosis import Diagnosis
@@ -28,6 +31,9 @@ _SECTIONS: Final[dict[str, type[Struct | StrEnum]]] = {
     "matrix: outcome": CellOutcome,
     "matrix: finding": CellFinding,
     "matrix: requests": RequestCounts,
+    "matrix: figures": CellFigures,
+    "matrix: weakening": Weakening,
+    "matrix: weakening.worse": Figure,
     "matrix: earlier": PastResult,
     "suiteRun.summary": SuiteSummary,
     "suiteRun.summary: changes.kind": ChangeKind,
