@@ -95,6 +95,8 @@ class SavedSuite(Record, frozen=True):
     suite: ResolvedSuite
     schedule: SuiteSchedule | None = None
     saved_by: str = ""
+    revision: Count = 0
+    """How often the suite has been replaced."""
 
     @property
     def name(self) -> str:

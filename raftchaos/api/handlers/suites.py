@@ -100,11 +100,13 @@ async def save(context: Context, request: web.Request) -> web.StreamResponse:
     await check_plan(context, saved.suite)
     # Somebody else may have saved the suite during a watch.
     saved = complete_suite(context.services.state, submitted, body.impersonation)
-    _check_replacement(context.services.state.suites.get(saved.name), saved, body)
+    existing = context.services.state.suites.get(saved.name)
+    _check_replacement(existing, saved, body)
+    read_revision = None if existing is None or body.replaced_digest is None else existing.revision
     if saved.schedule is not None:
         due_ms = next_due_ms(saved.schedule.timing, context.now_ms(), saved.name)
         saved = replace(saved, schedule=replace(saved.schedule, next_due_ms=due_ms))
-    await await_write(context, context.services.execute(commands.SaveSuite(saved)))
+    await await_write(context, context.services.execute(commands.SaveSuite(saved, read_revision)))
     return await _suite_response(context, saved.name, status=201)
 
 

@@ -484,6 +484,8 @@ class SaveSuite(Command, frozen=True):
     """
 
     saved: SavedSuite
+    replaced_revision: Count | None = None
+    """If set, the command is refused unless the suite still has this `SavedSuite.revision`."""
 
 
 class RecordSeenServices(Command, frozen=True):

@@ -30,6 +30,7 @@ _STOP_CLAUSES: Final = {
     StopReason.ABANDONED: "the command that attended it had ended",
     StopReason.TOKEN_INVALID: "the token of its owner was no longer valid",
     StopReason.RESTORED: "the cluster was restored from a backup",
+    StopReason.STATE_FULL: "the replicated state had no space for another result",
 }
 
 

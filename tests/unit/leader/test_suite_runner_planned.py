@@ -4,6 +4,7 @@ from collections.abc import Iterator
 
 import pytest
 from msgspec.structs import replace
+from msgspec.structs import replace
 
 from raftchaos.client.messages.suite_summary import ChangeKind
 from raftchaos.cluster.admission import admission
@@ -16,6 +17,7 @@ from raftchaos.experiments.schedules import ScheduleTiming, SuiteSchedule
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import SavedSuite, StopReason, SystemPart
 from raftchaos.suites.planning.discovery_memory import DAY_MS
+from raftchaos.suites.report.formats import render_suite_run
 from raftchaos.suites.report.run_view import matrix_view
 from raftchaos.suites.runs.standing import alerting_cells, standing_counts
 from tests.support.core import suite_cluster as results
@@ -106,6 +108,19 @@ def test_a_task_that_was_planned_before_a_save_does_not_start(cluster):
     save(cluster, suite_of("mail-queue-slow"))
     stale = c.StartSuiteTask(cluster.term, RUN, Attempt("mail-queue-slow", 1), cell_experiment("shop-db-slow"))
     assert not cluster.do(stale)["ok"]
+
+
+def test_of_two_edits_of_one_version_the_second_is_refused(cluster):
+    save(cluster, planned_suite(SHOP))
+    edits = [c.SaveSuite(SavedSuite(planned_suite(SHOP, never=[name])), 0) for name in ("bank", "billing")]
+    assert [cluster.do(edit)["ok"] for edit in edits] == [True, False]
+    assert cluster.state.suites["weekly"].suite.plan.never == ("bank",)
+
+
+@pytest.mark.parametrize("reason", StopReason)
+def test_the_report_says_why_a_run_has_stopped(cluster, reason):
+    view = replace(cluster.complete(planned_suite(SHOP)), stop_reason=reason)
+    assert "because" in render_suite_run(view, "markdown", [])
 
 
 def test_saving_does_not_end_a_suspension(cluster):

@@ -23,6 +23,11 @@ def save_suite(transaction: Transaction, command: commands.SaveSuite) -> Command
     caller = transaction.context.caller
     saved = replace(command.saved, saved_by=caller.name if caller else "")
     existing = transaction.suites.get(saved.name)
+    if command.replaced_revision not in (None, None if existing is None else existing.revision):
+        message = f"the suite {saved.name} was changed after you had read it"
+        return results.refuse(results.CONFLICT, message, hint="read it again, and repeat your edit")
+    if existing is not None and not transaction.context.is_before_0_6:
+        saved = replace(saved, revision=existing.revision + 1)
     if existing is None and len(transaction.suites) >= MAX_SUITES:
         return results.refuse(results.REFUSED, f"there are {len(transaction.suites)} suites, which is the maximum")
     if (schedule := saved.schedule) is not None:
