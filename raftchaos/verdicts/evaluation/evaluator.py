@@ -108,6 +108,9 @@ _CONFOUNDER_LOOKBACK_MS: Final = 15_000
 BASELINE_TIMEOUT_SECONDS: Final = 60.0
 """The time within which a service must be shown to be healthy before the first fault."""
 
+_CLOCK_CORRECTION_MS: Final = 1_000
+"""A larger step back means that the clock was set. Log time follows that while no task is unfinished."""
+
 
 class HealthAssessment(NamedTuple):
     """The consequences of a service's current health for the planner."""
@@ -212,8 +215,7 @@ class SteadyStateEvaluator(Evaluator):
 
     def update(self, now_ms: int, state: ExecutionState) -> None:
         """Process the buffered samples, and store the time and the cluster state for the planner's next calls."""
-        self._first_update_ms = self._first_update_ms or now_ms
-        self._now_ms = now_ms
+        self._set_time(now_ms)
         self._state = state
         self._monitors = {task_id: monitor for task_id, monitor in self._monitors.items() if task_id in state.tasks}
         runs_by_task: dict[str, list[Run]] = {task_id: [] for task_id in self._monitors}
@@ -250,6 +252,14 @@ class SteadyStateEvaluator(Evaluator):
         earliest_start_ms = min((task.started_ms or now_ms for task in state.tasks.values()), default=now_ms)
         for traffic in self._clients.values():
             traffic.forget_before(earliest_start_ms)
+
+    def _set_time(self, now_ms: int) -> None:
+        """Store the time. If the clock was set back, discard what outlives a task and would now lie in the future."""
+        if now_ms < self._now_ms - _CLOCK_CORRECTION_MS:
+            self._clients[None] = ClientTraffic()
+            self._host_load = HostLoadHistory()
+        self._first_update_ms = min(self._first_update_ms or now_ms, now_ms)
+        self._now_ms = now_ms
 
     def assess_health(self, task: Task) -> HealthAssessment:
         needs_load_baseline = task.collects_baselines and bool(task.orchestration.load)

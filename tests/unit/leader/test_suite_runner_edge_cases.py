@@ -20,7 +20,6 @@ from raftchaos.suites.runs.entries import cells_of_suite
 from raftchaos.suites.runs.matrix import count_cells
 from raftchaos.suites.runs.outcome import run_outcome
 from raftchaos.suites.runs.standing import standing_counts, standing_matrix
-from raftchaos.verdicts.evaluation.evaluator import SteadyStateEvaluator
 from tests.support.core import suite_cluster as results
 from tests.support.core.state_machine_driver import orchestration, step
 from tests.support.core.suite_cluster import (
@@ -227,7 +226,6 @@ def test_results_from_the_future_neither_count_nor_starve_their_cells(cluster):
     cluster.now_ms += 400 * DAY_MS
     fire(cluster, suite)
     cluster.now_ms -= 399 * DAY_MS
-    cluster.services = SteadyStateEvaluator()  # The leader was restarted with the right time.
     assert standing_counts(cluster.state, "weekly", cluster.now_ms).passed == 0
     started = []
     for _ in range(3):
