@@ -19,23 +19,19 @@ from raftchaos.cluster.state.problems import (
     SuspensionCause,
     WorkKind,
 )
-from raftchaos.cluster.state.suite_runs import SuiteEntry, SuiteRun
+from raftchaos.cluster.state.suite_runs import CONCLUSIVE_EXIT_CODES, SuiteRun
 from raftchaos.cluster.state.task_summary import decode_summary
-from raftchaos.common.verdict import EXIT_CODES, Verdict
 from raftchaos.experiments.schedules import SuiteSchedule, is_frozen_at, was_skipped_by_freeze
-from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import StopReason
 
 START_GRACE_MS: Final = 5 * 60_000
 """How late a due run may be. That outlasts an election, and the restart of the only voter."""
 STUCK_AFTER_MS: Final = 3600_000
-"""How long a run may make no progress, beyond the deadline of a task that is under way."""
+"""How long a run may make no progress, beyond the time by which its task must have ended."""
 UNSAVED_RUN_MS: Final = 24 * 3600_000
 """How long the run of a suite that is not saved counts. Nothing says that such a suite will ever run again."""
 
 _ENDED_BY_STARTER: Final = (StopReason.CANCELLED, StopReason.ABANDONED)
-_WAITING_FOR_USER: Final = (TaskStatus.AWAITING_APPROVAL, TaskStatus.PAUSED)
-_CONCLUSIVE_EXIT_CODES: Final = (EXIT_CODES[Verdict.PASSED], EXIT_CODES[Verdict.FAILED])
 
 
 def find_problems(state: ClusterState, now_ms: int) -> list[Problem]:
@@ -51,18 +47,14 @@ def find_problems(state: ClusterState, now_ms: int) -> list[Problem]:
 
 def has_tested_something(run: SuiteRun) -> bool:
     """Return whether a run has itself got a conclusive result, for a cell or for another experiment."""
+    if run.has_tested is not None:
+        return run.has_tested
     if run.entries or run.outcome is None:
-        return any(map(_has_new_conclusion, run.entries))
-    # The run has attempted no planned cell, or is old and has lost its entries.
+        return any(entry.has_new_conclusion for entry in run.entries)
+    # An earlier release has finished the run, and it has lost its entries.
     counts = run.outcome.counts
     has_cells = any((counts.applicable, counts.not_applicable, counts.not_run, counts.gone, counts.outdated))
-    return counts.tested > 0 if has_cells else run.outcome.exit_code in _CONCLUSIVE_EXIT_CODES
-
-
-def _has_new_conclusion(entry: SuiteEntry) -> bool:
-    if entry.result is None or not entry.attempts:  # A resumed run keeps results without an attempt.
-        return False
-    return entry.result.is_conclusive or (entry.cell is None and entry.result.exit_code in _CONCLUSIVE_EXIT_CODES)
+    return counts.tested > 0 if has_cells else run.outcome.exit_code in CONCLUSIVE_EXIT_CODES
 
 
 def _suspended_objectives(state: ClusterState) -> Iterator[Suspension]:
@@ -94,9 +86,9 @@ def _stuck_suites(state: ClusterState, now_ms: int) -> list[OverdueSuite]:
     turn_ms = 0 if previous_run is None else previous_run.ended_ms or 0
     expected_ms = run.idle_since_ms or max(run.submitted_ms, turn_ms)
     task = None if run.current_task is None else state.tasks.get(run.current_task)
-    if task is not None and task.status not in _WAITING_FOR_USER:
-        expected_ms = max(task.submitted_ms, task.started_ms) + int(1000 * task.orchestration.deadline_seconds)
-    elif task is None and run.current_task is not None:
+    if task is not None:  # The deadline also ends a pause, and the wait for an approval.
+        expected_ms = task.deadline_ms + int(1000 * task.orchestration.recovery_timeout_seconds)
+    elif run.current_task is not None:
         expected_ms = max(expected_ms, _end_of_task_ms(state, run.current_task))
     if now_ms < expected_ms + STUCK_AFTER_MS:
         return []
@@ -113,7 +105,9 @@ def _end_of_task_ms(state: ClusterState, task: str) -> int:
 
 def _skipped_run(state: ClusterState, schedule: SuiteSchedule) -> OverdueSuite | None:
     """Return the problem of a suite whose latest runs were skipped, and for which no other run has made up."""
-    covered_until_ms = _covered_until_ms(state, schedule.name)
+    if any(run.name == schedule.name for run in state.suite_runs.values()):
+        return None  # That run is about to make up for them. If it is stuck or tests nothing, that is a problem too.
+    covered_until_ms = last_tested_ms(state, schedule.name) or 0
     skipped = []
     for firing in reversed(schedule.firings):
         if firing.task or firing.at_ms <= covered_until_ms:
@@ -125,12 +119,6 @@ def _skipped_run(state: ClusterState, schedule: SuiteSchedule) -> OverdueSuite |
     return OverdueSuite(
         name=schedule.name, since_ms=skipped[-1].at_ms, cause=OverdueCause.SKIPPED, skip_reason=skipped[0].reason
     )
-
-
-def _covered_until_ms(state: ClusterState, suite: str) -> int:
-    """Return the latest due time for which a run makes up: one that has tested something since, or is trying to."""
-    submissions_ms = [run.submitted_ms for run in state.suite_runs.values() if run.name == suite]
-    return max([last_tested_ms(state, suite) or 0, *submissions_ms])
 
 
 def last_tested_ms(state: ClusterState, suite: str) -> int | None:

@@ -12,6 +12,7 @@ from msgspec import Meta
 from raftchaos.cluster.state.cells import CellResult
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Record
+from raftchaos.common.verdict import EXIT_CODES, Verdict
 from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.suite_plan import ServiceName, SuitePlan
 from raftchaos.experiments.suites import (
@@ -43,6 +44,7 @@ MAX_COMPARISON_BYTES: Final = 32 * 1024
 """The maximum encoded size of a `Comparison`."""
 WINDOW_MARGIN_MS: Final = 10_000
 """A run stops this long before the end of its time window, so that its last faults are reverted within the window."""
+CONCLUSIVE_EXIT_CODES: Final = (EXIT_CODES[Verdict.PASSED], EXIT_CODES[Verdict.FAILED])
 _TASK_SUFFIX_LENGTH: Final = 8
 
 _Name = Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
@@ -141,6 +143,13 @@ class SuiteEntry(Record, frozen=True, omit_defaults=True):
             return None
         return self.result.broken_service
 
+    @property
+    def has_new_conclusion(self) -> bool:
+        """Whether the run has itself got a conclusive result. A resumed run keeps results without an attempt."""
+        if self.result is None or not self.attempts:
+            return False
+        return self.result.is_conclusive or (self.cell is None and self.result.exit_code in CONCLUSIVE_EXIT_CODES)
+
 
 class KeptResult(Record, frozen=True, array_like=True):
     """The decision to take over the result of an experiment from the run that is resumed."""
@@ -213,6 +222,8 @@ class SuiteRun(Record, frozen=True, omit_defaults=True):
     """How often a save has replaced `suite`. A command that was planned from an earlier revision is refused."""
     plan: SuitePlan | None = None
     """The plan of the suite once the run has finished, until a later run of the suite has."""
+    has_tested: bool | None = None
+    """Whether any entry had a new conclusion. None while the run is unfinished, or if it finished before 0.6.0."""
 
     @property
     def untested_count(self) -> int:

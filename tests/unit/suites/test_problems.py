@@ -6,11 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.problems import NothingTested, OverdueCause, OverdueSuite, Problem
+from raftchaos.cluster.state.suite_runs import MAX_FINISHED_SUITE_RUNS
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
+from raftchaos.cluster.state_machine.apply import suite_run_history
+from raftchaos.cluster.state_machine.apply.transaction import EntryContext, Transaction
 from raftchaos.common.errors import Refused
 from raftchaos.experiments.schedules import Freeze
-from raftchaos.experiments.suites import SuiteCounts, SuiteOutcome
 from raftchaos.leader.problem_announcer import next_announcement
 from raftchaos.monitoring.metrics.problem_series import problem_families
 from raftchaos.monitoring.notifiers.payloads import webhook_body
@@ -24,6 +26,8 @@ from raftchaos.suites.problems import (
 )
 from tests.support.core.owned_work import CELL, TOKEN_MS, WEEK_MS, fire_suite, save_work
 from tests.support.core.suite_cluster import FAILS, UNHEALTHY, SuiteCluster, cell_experiment, suite_of
+
+HOUR_MS = 3600_000
 
 
 @pytest.fixture
@@ -107,9 +111,40 @@ def test_a_stuck_run_makes_its_suite_and_those_behind_it_overdue() -> None:
     cluster.begin(suite_of(CELL, name="other"), "waiting")
     cluster.advance(5)
     assert problems(cluster) == []
-    cluster.now_ms += STUCK_AFTER_MS
+    [task] = cluster.state.tasks.values()
+    cluster.now_ms = task.deadline_ms + int(1000 * task.orchestration.recovery_timeout_seconds) + STUCK_AFTER_MS
     assert series(cluster) == [("raftchaos_suite_overdue", name, "stuck") for name in ("other", "weekly")]
     assert {problem.stuck_run for problem in problems(cluster) if isinstance(problem, OverdueSuite)} == {run_id}
+
+
+def test_a_long_approval_is_not_stuck_before_or_after_it_is_given() -> None:
+    cluster = SuiteCluster()
+    cluster.begin(suite_of(cell_experiment(CELL, require_approval=True, deadline_seconds=8 * 3600.0)))
+    cluster.advance(5)
+    cluster.now_ms += 7 * HOUR_MS
+    assert problems(cluster) == []
+    [task] = cluster.state.tasks
+    assert cluster.do(c.ApproveTask(task), by="bob")["ok"]
+    cluster.now_ms += 7 * HOUR_MS
+    assert problems(cluster) == []
+
+
+def test_a_run_that_waits_behind_nine_suites_is_not_overdue_even_if_it_is_due_again(cluster: SuiteCluster) -> None:
+    long_cell = cell_experiment(CELL, seconds=7200, deadline_seconds=8000.0)
+    for number in range(9):
+        cluster.begin(suite_of(long_cell, name=f"other-{number}"), f"other-{number}")
+    due_ms = cluster.state.suites["weekly"].schedule.next_due_ms
+    cluster.now_ms = due_ms
+    run_id = cluster.must(c.FireSuite(cluster.term, "weekly", due_ms, due_ms + 12 * HOUR_MS, due_ms))["suiteRun"]
+    for number in range(9):
+        cluster.advance(5)
+        cluster.now_ms += 2 * HOUR_MS
+        if number == 5:
+            cluster.must(fire_suite(cluster, f"{run_id} is unfinished"))
+        assert problems(cluster) == []
+        cluster.wait(f"other-{number}")
+    assert cluster.wait(run_id).counts.passed == 1
+    assert problems(cluster) == []
 
 
 def test_a_long_task_is_not_stuck() -> None:
@@ -146,9 +181,34 @@ def test_a_scheduled_run_that_tests_nothing_is_a_problem_until_one_tests_somethi
 
 def test_a_run_without_entries_has_not_tested_the_standing_results(cluster: SuiteCluster) -> None:
     run_id = run_when_due(cluster)
-    run = replace(cluster.state.finished_suite_runs[run_id], entries=())
-    assert has_tested_something(run)
-    assert not has_tested_something(replace(run, outcome=SuiteOutcome(SuiteCounts(passed=5, refreshed=0), 0)))
+    assert has_tested_something(replace(cluster.state.finished_suite_runs[run_id], entries=()))
+    cluster.lookup_errors[CELL] = [Refused("n1 has a warning")] * 2
+    run_id = run_when_due(cluster)
+    run = cluster.state.finished_suite_runs[run_id]
+    assert run.outcome.counts.passed == 1
+    assert not has_tested_something(replace(run, entries=()))
+
+
+def test_an_empty_run_stays_a_problem_when_it_loses_its_details(cluster: SuiteCluster) -> None:
+    cluster.script[CELL] = [UNHEALTHY] * 2
+    run_id = run_when_due(cluster)
+    transaction = Transaction(cluster.state, EntryContext(1, cluster.now_ms, cluster.term))
+    assert suite_run_history.drop_details(transaction, wanted_bytes=1)
+    state = transaction.commit()
+    assert [problem.run for problem in find_problems(state, cluster.now_ms)] == [run_id]
+    assert last_tested_ms(state, "weekly") is None
+
+
+def test_frequent_runs_of_other_suites_do_not_end_a_problem(cluster: SuiteCluster) -> None:
+    cluster.script[CELL] = [UNHEALTHY] * 2
+    run_id = run_when_due(cluster)
+    cluster.check_all = False
+    for number in range(MAX_FINISHED_SUITE_RUNS):
+        cluster.begin(suite_of(CELL, name=f"other-{number % 10}"), f"other-{number}")
+        cluster.must(c.CancelSuiteRun(f"other-{number}"))
+        cluster.wait(f"other-{number}")
+    assert len(cluster.state.finished_suite_runs) == MAX_FINISHED_SUITE_RUNS
+    assert [problem.run for problem in problems(cluster)] == [run_id]
 
 
 def test_the_empty_run_of_a_suite_that_is_not_saved_counts_for_a_day() -> None:

@@ -31,9 +31,17 @@ def add(transaction: Transaction, run: SuiteRun) -> None:
         if earlier.plan is not None:
             _put(transaction, replace(earlier, plan=None))
     while len(history) > MAX_FINISHED_SUITE_RUNS:
-        history.drop(next(iter(history)))
+        history.drop(_least_needed_run(transaction))
     excess_bytes = sum(kept.reserved_bytes for kept in history.values()) - MAX_FINISHED_SUITE_RUNS_BYTES
     drop_details(transaction, excess_bytes, spared_run=run.id)
+
+
+def _least_needed_run(transaction: Transaction) -> str:
+    """Return the ID of the oldest run, apart from the latest of each saved suite, whose problem would end with it."""
+    history = transaction.finished_suite_runs
+    latest_ids = {run.name: run.id for run in history.values() if run.name in transaction.suites}
+    spared_ids = set() if transaction.context.is_before_0_6 else set(latest_ids.values())
+    return next(run_id for run_id in history if run_id not in spared_ids)
 
 
 def drop_details(transaction: Transaction, wanted_bytes: int, spared_run: str | None = None) -> int:

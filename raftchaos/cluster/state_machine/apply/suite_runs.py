@@ -287,6 +287,8 @@ def finish_suite_run(transaction: Transaction, command: commands.FinishSuiteRun)
         ended_ms=transaction.context.wall_ms,
         outcome=command.outcome,
     )
+    if not transaction.context.is_before_0_6:
+        finished = replace(finished, has_tested=any(entry.has_new_conclusion for entry in run.entries))
     was_first = run.id == next(iter(transaction.suite_runs))
     transaction.suite_runs.drop(run.id)
     if was_first and not transaction.context.is_before_0_6:
