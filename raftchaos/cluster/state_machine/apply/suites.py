@@ -1,12 +1,14 @@
 """Handlers for saved suites and their schedules. They follow the rules of `schedules`, and share its functions."""
 
+from collections.abc import Iterator
+
 from msgspec.structs import replace
 
 from raftchaos.cluster.admission import admission, suite_space
 from raftchaos.cluster.state import results
 from raftchaos.cluster.state.problems import WorkKind, suspension_key
 from raftchaos.cluster.state.results import CommandResult
-from raftchaos.cluster.state.suite_runs import MAX_SUITES
+from raftchaos.cluster.state.suite_runs import MAX_SUITES, SuiteRun
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply import schedules, suite_runs
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
@@ -39,10 +41,7 @@ def save_suite(transaction: Transaction, command: commands.SaveSuite) -> Command
         schedule = replace(schedule, name=saved.name, firings=firings, suspended=schedule.suspended or stays_suspended)
         saved = replace(saved, schedule=schedules.rescheduled(transaction, schedule, schedule.next_due_ms, caller))
     extra_bytes = suite_space.max_saved_bytes(saved) - (suite_space.max_saved_bytes(existing) if existing else 0)
-    runs = [run for run in transaction.suite_runs.values() if run.name == saved.name and run.suite != saved.suite]
-    changed_runs = (
-        [] if transaction.context.is_before_0_6 else [suite_runs.with_saved_suite(run, saved.suite) for run in runs]
-    )
+    changed_runs = [] if transaction.context.is_before_0_6 else list(_changed_runs(transaction, saved))
     extra_bytes += sum(run.reserved_bytes - transaction.suite_runs[run.id].reserved_bytes for run in changed_runs)
     if extra_bytes > admission.free_bytes(transaction.base):
         return results.refuse(
@@ -52,6 +51,15 @@ def save_suite(transaction: Transaction, command: commands.SaveSuite) -> Command
     for run in changed_runs:
         transaction.suite_runs.put(run.id, run)
     return results.ok(suite=saved.name)
+
+
+def _changed_runs(transaction: Transaction, saved: SavedSuite) -> Iterator[SuiteRun]:
+    """Yield the unfinished runs that a save changes. A scheduled one gets a new owner, as its schedule does."""
+    caller = transaction.context.caller
+    for run in transaction.suite_runs.values():
+        owned = replace(run, owner=caller.name, token_id=caller.token) if caller and run.is_scheduled else run
+        if run.name == saved.name and (run.suite != saved.suite or owned != run):
+            yield suite_runs.with_saved_suite(owned, saved.suite)
 
 
 def suspend_suite(transaction: Transaction, command: commands.SuspendSuite) -> CommandResult:

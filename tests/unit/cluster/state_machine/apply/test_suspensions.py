@@ -1,6 +1,7 @@
 """Tests of the work that a token owns: it outlives the token's expiry, and is suspended by its revocation."""
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.ownership import work_by_token
@@ -13,7 +14,7 @@ from raftchaos.experiments.suites import StopReason
 from raftchaos.peer.recovery.initial_state import prepare_restored_state
 from tests.support.core.assertions import assert_refused
 from tests.support.core.owned_work import ANN, ANN_ID, TOKEN_MS, fire_schedule, fire_suite, save_work
-from tests.support.core.suite_cluster import SuiteCluster
+from tests.support.core.suite_cluster import SuiteCluster, suite_of
 
 BOB_ID = "b" * 16
 
@@ -99,3 +100,15 @@ def test_a_restore_records_its_suspensions(cluster: SuiteCluster) -> None:
     state = snapshot.unpack(prepare_restored_state(cluster.machine.snapshot(), cluster.now_ms).state).state
     state = apply(state, c.LeaderStarted(1, "n1"), EntryContext(101, cluster.now_ms, 1)).state
     assert [record.cause for record in state.suspensions.values()] == [SuspensionCause.RESTORED] * 2
+
+
+@pytest.mark.parametrize(("revoked", "stop_reason"), [("bob", StopReason.TOKEN_INVALID), ("ann", None)])
+def test_a_scheduled_run_belongs_to_whoever_has_saved_what_it_runs(
+    cluster: SuiteCluster, revoked: str, stop_reason: StopReason | None
+) -> None:
+    run_id = cluster.must(fire_suite(cluster))["suiteRun"]
+    cluster.must(c.CreateToken(BOB_ID, "bob", "operator", bytes(32), 60))
+    edited = replace(cluster.state.suites["weekly"], suite=suite_of("shop-db-down"))
+    assert cluster.do(c.SaveSuite(edited), by="bob", way=f"token:{BOB_ID}")["ok"]
+    cluster.must(c.RevokeToken(revoked))
+    assert cluster.wait(run_id).stop_reason is stop_reason
