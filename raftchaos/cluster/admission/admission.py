@@ -54,6 +54,8 @@ _DEPENDENCY_CALLS_BYTES = limits.MAX_NAME_LENGTH + limits.MAX_PROXY_NAME_LENGTH 
 _REACH_BYTES = 8 * limits.MAX_NAME_LENGTH
 """The size of the reason about a fault's reach, which holds at most six names."""
 _REQUEST_COUNTS_BYTES = 64
+_SERVICE_WAIT_BYTES: Final = 25
+"""The size of `Evaluation.service_wait_ms` with its key, and of the longer header that this field has brought."""
 _SWITCH_BYTES = limits.MAX_SERVICE_REASON_BYTES + 32
 _SERVICE_NAMES_BYTES = limits.MAX_TASK_SERVICES * (limits.MAX_PROXY_NAME_LENGTH + 2)
 
@@ -87,7 +89,14 @@ def task_id_problem(task_id: str) -> str | None:
     )
 
 
-def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestration, wall_ms: int) -> Admission:
+def admit(
+    state: ClusterState,
+    task_id: str,
+    orchestration: ResolvedOrchestration,
+    wall_ms: int,
+    *,
+    is_before_0_6: bool = False,
+) -> Admission:
     """Decide whether to accept an experiment.
 
     A halt, a freeze or the limit on unfinished tasks causes an immediate refusal. Otherwise the result lists every
@@ -133,7 +142,7 @@ def admit(state: ClusterState, task_id: str, orchestration: ResolvedOrchestratio
         first_stages=tuple(first_stage_by_node.values()),
     )
     refusals += _check_blast_radius(task, active_node_count) or _check_redirects(task)
-    reserved_bytes = max_task_bytes(task, state.nodes)
+    reserved_bytes = max_task_bytes(task, state.nodes, is_before_0_6=is_before_0_6)
     refusals += _check_capacity(state, reserved_bytes)
     only_lacks_capabilities = only_lacks_capabilities and refusals == capability_refusals
     return Admission(replace(task, reserved_bytes=reserved_bytes), tuple(refusals), only_lacks_capabilities)
@@ -166,7 +175,7 @@ def max_baseline_bytes(orchestration: ResolvedOrchestration) -> int:
     return timeout_bytes + MAX_SHAPE_BYTES * sum(sender.http_request_count for sender in senders)
 
 
-def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
+def max_task_bytes(task: Task, nodes: dict[str, Node], *, is_before_0_6: bool = False) -> int:
     """Return the worst-case snapshot size of a task and all its possible runs, assuming no pauses."""
     orchestration = task.orchestration
     always_retries = orchestration.mode in ASSIGNED_MODES
@@ -183,6 +192,7 @@ def max_task_bytes(task: Task, nodes: dict[str, Node]) -> int:
     evaluation_bytes = 3 * limits.MAX_SERVICE_REASON_BYTES
     if any(probe.watches_service for probe in orchestration.steady_state):
         evaluation_bytes += limits.MAX_SERVICE_REASON_BYTES + _REQUEST_COUNTS_BYTES
+        evaluation_bytes += 0 if is_before_0_6 else _SERVICE_WAIT_BYTES
     evaluation_bytes += sum(len(probe.name.encode()) + _PROBE_RESULT_BYTES for probe in orchestration.steady_state)
     evaluation_bytes += len(orchestration.hooks) * len(HookAt) * _HOOK_RESULT_BYTES
     evaluation_bytes += sum(

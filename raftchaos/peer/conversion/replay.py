@@ -206,7 +206,10 @@ class _Replay:
         }
         tasks = {
             task.id: replace(
-                task, reserved_bytes=max(task.reserved_bytes, admission.max_task_bytes(task, self._state.nodes))
+                task,
+                reserved_bytes=max(
+                    task.reserved_bytes, admission.max_task_bytes(task, self._state.nodes, is_before_0_6=True)
+                ),
             )
             for task in self._state.tasks.values()
         }

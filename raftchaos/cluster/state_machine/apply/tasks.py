@@ -67,7 +67,9 @@ def submit_task(
     if existing_result is not None:
         return existing_result
     context = transaction.context
-    decision = admission.admit(transaction.base, command.id, orchestration, context.wall_ms)
+    decision = admission.admit(
+        transaction.base, command.id, orchestration, context.wall_ms, is_before_0_6=context.is_before_0_6
+    )
     task = decision.accepted
     if task is None:
         refusal = dict(decision.refusals[0])
@@ -228,9 +230,9 @@ def replace_pods(transaction: Transaction, command: commands.ReplacePods) -> Com
     # Reserve space for the existing runs, and also for the maximum number of new runs on each node.
     existing_run_bytes = sum(admission.max_run_bytes(updated, run.id.step) for run in progress.runs)
     existing_run_bytes += len(progress.redirects) * admission.max_redirect_bytes(updated)
-    extra_bytes = max(
-        admission.max_task_bytes(updated, transaction.base.nodes) + existing_run_bytes - task.reserved_bytes, 0
-    )
+    is_old = transaction.context.is_before_0_6
+    task_bytes = admission.max_task_bytes(updated, transaction.base.nodes, is_before_0_6=is_old)
+    extra_bytes = max(task_bytes + existing_run_bytes - task.reserved_bytes, 0)
     if extra_bytes > admission.free_bytes(transaction.base):
         return results.refuse(
             results.REFUSED, f"the replicated state has no space for the new runs ({extra_bytes} more bytes)"

@@ -22,10 +22,12 @@ from raftchaos.cluster.state.tasks import Task
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import invariants, snapshot
 from raftchaos.cluster.state_machine.apply import transitions
+from raftchaos.cluster.state_machine.apply.dispatch import EntryContext, apply
 from raftchaos.cluster.state_machine.backup import MAX_SNAPSHOT_BYTES
+from raftchaos.cluster.state_machine.commands import SubmitTask
 from raftchaos.common import limits
 from raftchaos.common.node_selection import TargetRule
-from raftchaos.common.records.record import pack
+from raftchaos.common.records.record import MAX_INT64, pack
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
@@ -361,3 +363,15 @@ def test_a_one_shot_run_that_may_have_happened_is_not_attempted_again(mode: str,
         assert slot_state(task, step_, [skipped]) is not SlotState.SUCCEEDED
         failure = step_failure(Progress(task, [lost]), 0, "" if mode == "leaderAssigned" else "0", SlotState.LOST)
         assert failure.may_have_happened is step_.one_shot
+
+
+def test_only_a_new_entry_reserves_space_for_the_longest_wait() -> None:
+    watching = orchestration(steady_state=(ResolvedProbe("shop", "service", {"service": "shop"}, {}),))
+    state = StateMachineDriver(1).state
+
+    def reserved_bytes(*, is_before_0_6: bool) -> int:
+        context = EntryContext(9, START_MS, 1, is_before_0_6=is_before_0_6)
+        return apply(state, SubmitTask("t", watching), context).state.tasks["t"].reserved_bytes
+
+    wait_bytes = len(pack(Evaluation(service_wait_ms=MAX_INT64))) - len(pack({}))
+    assert reserved_bytes(is_before_0_6=False) - reserved_bytes(is_before_0_6=True) == wait_bytes
