@@ -33,9 +33,11 @@ def describe_problem(problem: Problem) -> str:
         case Suspension():
             return f"The {problem.work} {problem.name} is suspended, because {_suspension_clause(problem)}."
         case BrokenService():
-            subject = f"the service of {problem.name}" if problem.name == problem.experiment else problem.name
+            is_unnamed = problem.name.rpartition("/")[2] == problem.experiment
+            subject = f"the service of {problem.name}" if is_unnamed else problem.name
+            task = "A task" if problem.task is None else f"The task {problem.task}"
             place = f" in {problem.environment}" if problem.environment else ""
-            return f"The task {problem.task} has left {subject}{place} broken, at {_format_time(problem.since_ms)}."
+            return f"{task} has left {subject}{place} broken, at {_format_time(problem.since_ms)}."
 
 
 def describe_remedy(problem: Problem) -> str:

@@ -76,6 +76,8 @@ class Notice(Record, frozen=True):
     end_cause: EndCause | None = None
     """Why `warning` has ended, if it has."""
     announcement: Announcement | None = None
+    is_accepted: bool = False
+    """Whether the verdict is a failure that the task's cell accepts."""
 
     @property
     def position(self) -> tuple[int, int]:

@@ -101,13 +101,14 @@ class BrokenService(_Problem, frozen=True, kw_only=True, tag="brokenService"):
     """A service that a task has left broken. If the experiment names no service, `name` is that of the experiment."""
 
     environment: _Text
-    task: _Text
-    experiment: _Text
+    task: _Text | None = None
+    """None if a release before 0.6.0 has found the damage. So is `experiment`."""
+    experiment: _Text | None = None
 
     @property
     def key(self) -> str:
         """The identity of the problem. A later task has found the service well, so its damage is a new problem."""
-        return f"broken/{self.task}/{self.name}"
+        return f"broken/{self.task or ''}/{self.environment}/{self.name}"
 
     @property
     def service_key(self) -> ServiceKey:

@@ -28,14 +28,27 @@ def service_health(progress: Progress, summary: FinishedTask, damage: TaskDamage
     has_baseline = any(ProbePhase.BEFORE in probe.during for probe in experiment.steady_state)
     has_injected = any(run.granted_ms for run in progress.runs)  # A redirect begins before the baseline.
     if has_injected and (has_baseline or summary.evaluation.time_to_recovery_ms is not None):
-        seen_well |= {experiment.name, *_tested_services(experiment)}
+        seen_well |= {_stand_in_name(experiment), *_tested_services(experiment)}
     restarted: set[str] = set()
     if has_succeeded:
         faults = (fault for step in experiment.steps for fault in step.faults)
         restarted = {fault.restarted_name for fault in faults if fault.restarted_name}
-        if experiment.cell is not None and experiment.cell.dependency is not None:
-            seen_well.add(experiment.cell.dependency)
+        dependency = None if experiment.cell is None else experiment.cell.dependency
+        if dependency is not None and _may_vouch_for(experiment, dependency):
+            seen_well.add(dependency)
     return ServiceHealth(broken=_stored(broken), seen_well=_stored(seen_well - broken), restarted=_stored(restarted))
+
+
+def _stand_in_name(experiment: ResolvedOrchestration) -> str:
+    """Return the name for the service of an experiment that names none. A Kubernetes user's has its namespace."""
+    return f"{experiment.namespace}/{experiment.name}" if experiment.impersonation else experiment.name
+
+
+def _may_vouch_for(experiment: ResolvedOrchestration, dependency: str) -> bool:
+    """Return whether a pass speaks for a dependency. A Kubernetes user could name any in the cell's annotation."""
+    namespaces = {experiment.namespace, *(rule.namespace for step in experiment.steps for rule in step.pod_rules)}
+    namespace, separator, _ = dependency.partition("/")
+    return experiment.impersonation is None or (bool(separator) and namespace in namespaces)
 
 
 def _broken_services(experiment: ResolvedOrchestration, summary: FinishedTask, damage: TaskDamage) -> set[str]:
@@ -48,7 +61,7 @@ def _broken_services(experiment: ResolvedOrchestration, summary: FinishedTask, d
         broken |= {probe.watched_service for probe in probes if probe.watched_service}
     if not broken and any(_shows_lasting_failure(reason, is_healthy_again=is_healthy_again) for reason in reasons):
         tested = _tested_services(experiment)
-        broken = tested if len(tested) == 1 else {experiment.name}
+        broken = tested if len(tested) == 1 else {_stand_in_name(experiment)}
     return broken | {reason.dependency for reason in reasons if isinstance(reason, DependencyStayedDown)}
 
 

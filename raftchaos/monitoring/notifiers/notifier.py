@@ -126,7 +126,9 @@ def _has_ended_well(notice: Notice) -> bool:
     if notice.suite_run is not None:
         outcome = notice.suite_run.outcome
         return outcome.exit_code == EXIT_CODES[Verdict.PASSED] and not outcome.counts.weaker
-    return notice.verdict in (Verdict.PASSED, Verdict.OBSERVED) and notice.unconfirmed_nodes is None
+    # A service that an accepted failure has left broken gets a notice of its own.
+    is_expected = notice.is_accepted or notice.verdict in (Verdict.PASSED, Verdict.OBSERVED)
+    return is_expected and notice.unconfirmed_nodes is None
 
 
 def _proxy_for(url: str) -> str | None:

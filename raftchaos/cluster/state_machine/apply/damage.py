@@ -1,18 +1,23 @@
 """Handlers that remember what tasks have left broken, until a later task or the user finds it repaired."""
 
 from collections.abc import Iterable
+from typing import Final
 
 from raftchaos.cluster.state import results
 from raftchaos.cluster.state.damage import MAX_DAMAGE_BYTES, Damage, StoredDamage, short_name
 from raftchaos.cluster.state.probe_assignment import assigned_nodes
 from raftchaos.cluster.state.problems import MAX_BROKEN_SERVICES, BrokenService, ServiceHealth
+from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.results import CommandResult
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.cluster.state_machine import commands
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
+from raftchaos.cluster.state_machine.version_gate import parse_version
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.records.record import pack
 from raftchaos.experiments.resolved import ResolvedOrchestration
+
+_FIRST_RELEASE_WITH_PROBLEMS: Final = (0, 6, 0)
 
 
 def forget_repaired(transaction: Transaction, experiment: ResolvedOrchestration) -> None:
@@ -27,6 +32,7 @@ def forget_repaired(transaction: Transaction, experiment: ResolvedOrchestration)
         is_elsewhere = node is not None and node.environment not in ("", experiment.environment)
         if stored.damage.service in services and not is_elsewhere:
             transaction.damage.drop(stored.key)
+    _end_adopted(transaction)
 
 
 def declare_repaired(transaction: Transaction, command: commands.DeclareRepaired) -> CommandResult:
@@ -86,6 +92,38 @@ def note_health(transaction: Transaction, task: Task, health: ServiceHealth) -> 
             experiment=task.orchestration.name,
         )
         table.put(broken.service_key, broken)
+    _end_adopted(transaction)
+    _drop_oldest(transaction)
+
+
+def adopt_damage(transaction: Transaction, node: Node, earlier: Node | None) -> None:
+    """Count the damaged services of a node as broken, once it comes from a release that had no such record.
+
+    A restored backup has no nodes, so a new node counts too.
+    """
+    is_upgraded = earlier is None or parse_version(earlier.version) < _FIRST_RELEASE_WITH_PROBLEMS
+    if transaction.context.is_before_0_6 or not is_upgraded:
+        return
+    known_services = {
+        known.name for known in transaction.broken_services.values() if node.environment in ("", known.environment)
+    }
+    for key in sorted(transaction.damage):
+        stored = transaction.damage[key]
+        if stored.damage.node == node.name and stored.damage.service not in known_services:
+            broken = BrokenService(name=stored.damage.service, since_ms=stored.since_ms, environment=node.environment)
+            transaction.broken_services.put(broken.service_key, broken)
+    _drop_oldest(transaction)
+
+
+def _end_adopted(transaction: Transaction) -> None:
+    """Drop the adopted records whose damage is gone. Their environment may differ from that of any task."""
+    for known in list(transaction.broken_services.values()):
+        if known.task is None and all(stored.damage.service != known.name for stored in transaction.damage.values()):
+            transaction.broken_services.drop(known.service_key)
+
+
+def _drop_oldest(transaction: Transaction) -> None:
+    table = transaction.broken_services
     while len(table) > MAX_BROKEN_SERVICES:
         table.drop(min(table, key=lambda key: (table[key].since_ms or 0, key)))
 

@@ -26,6 +26,7 @@ from raftchaos.cluster.state_machine.apply.access import (
     revoke_directory,
 )
 from raftchaos.cluster.state_machine.apply.cells_of_0_5 import upgrade_cells
+from raftchaos.cluster.state_machine.apply.damage import adopt_damage
 from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.common import limits
 from raftchaos.common.events import EventType
@@ -148,6 +149,7 @@ def register_node(transaction: Transaction, command: commands.RegisterNode) -> C
     data = {"incarnation": node.incarnation, "version": node.version}
     transaction.emit(EventType.NODE_REGISTERED, data, node=node.name)
     _end_earlier_runs(transaction, node)
+    adopt_damage(transaction, node, existing)
     outbox.drop_unknown_receivers(transaction)
     return results.ok(incarnation=node.incarnation)
 

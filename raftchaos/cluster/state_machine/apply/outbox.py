@@ -34,6 +34,7 @@ from raftchaos.common.events import Event, EventType
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.text import clip
+from raftchaos.common.verdict import Verdict
 
 
 def receiver_names(nodes: Iterable[Node]) -> tuple[str, ...]:
@@ -56,6 +57,7 @@ def enqueue_notices(transaction: Transaction) -> None:
         if kind is NoticeKind.VERDICT:
             unconfirmed_nodes = _unconfirmed_nodes(transaction, event.task)
             notice = replace(notice, explanation=event.data["reason"], unconfirmed_nodes=unconfirmed_nodes)
+            notice = replace(notice, is_accepted=_is_accepted_failure(transaction, notice))
         elif kind is NoticeKind.SUITE_RUN_ENDED:
             notice = replace(notice, suite_run=_ended_suite_run(transaction, event.data["suiteRun"]))
         _enqueue(transaction, notice)
@@ -87,7 +89,7 @@ def announce_problems(transaction: Transaction, command: AnnounceProblems) -> Co
             groups.setdefault(group_key, []).append(problem)
     for problems in groups.values():
         shown = tuple(problems[:MAX_PROBLEMS_OF_NOTICE])
-        task = shown[0].task if isinstance(shown[0], BrokenService) else ""
+        task = (shown[0].task or "") if isinstance(shown[0], BrokenService) else ""
         notice = _notice_without_event(transaction, NoticeKind.PROBLEM, names)
         _enqueue(transaction, replace(notice, task=task, announcement=Announcement(shown, len(problems) - len(shown))))
     return ok()
@@ -162,6 +164,13 @@ def _notice_kind(event: Event) -> NoticeKind | None:
         has_just_failed = event.data["to"] == revert_failed and event.data["from"] != revert_failed
         return NoticeKind.REVERT_FAILED if has_just_failed else None
     return NoticeKind.VERDICT if event.type is EventType.TASK_STATUS and "verdict" in event.data else None
+
+
+def _is_accepted_failure(transaction: Transaction, notice: Notice) -> bool:
+    task = transaction.base.tasks.get(notice.task)
+    if task is None or notice.verdict != Verdict.FAILED or transaction.context.is_before_0_6:
+        return False
+    return task.orchestration.cell is not None and task.orchestration.cell.acceptance is not None
 
 
 def _ended_suite_run(transaction: Transaction, run_id: str) -> EndedSuiteRun:

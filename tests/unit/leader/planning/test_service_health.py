@@ -3,17 +3,20 @@
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.cluster.state.damage import Damage, MissingProcesses
+from raftchaos.cluster.state.damage import Damage, MissingProcesses, StoredDamage
 from raftchaos.cluster.state.problems import ServiceHealth
 from raftchaos.cluster.state.progress import Progress
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
+from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.reasons.execution import DependencyStayedDown
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.spec.resolved import ResolvedFault
 from raftchaos.leader.planning.service_health import service_health
+from raftchaos.monitoring.problem_text import describe_problem
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.suites.problems import find_problems
 from tests.support.core.assertions import assert_refused
@@ -127,3 +130,45 @@ def test_damage_a_dependency_that_stayed_down_and_a_restart_are_read_from_the_ta
     restarting = Progress(replace(task, orchestration=restart), [])
     assert service_health(restarting, summary, ()) == ServiceHealth(restarted=("shop",))
     assert service_health(restarting, undecided, ()) == ServiceHealth()
+
+
+def test_the_damage_that_0_5_has_stored_is_a_problem_from_the_upgrade_of_its_node_on(
+    driver: StateMachineDriver,
+) -> None:
+    def restart(version: str) -> None:
+        driver.nodes["n1"].incarnation += 1
+        driver.must(driver.registration("n1", version=version))
+
+    restart("0.5.0")
+    stored = StoredDamage(driver.now_ms, DAMAGE[0])
+    driver.machine.state = replace(driver.state, damage={stored.key: stored})
+    restart("0.6.0")
+    [problem] = find_problems(driver.state, driver.now_ms)
+    assert describe_problem(problem) == "A task has left shop broken, at 2023-11-14 22:13 UTC."
+    assert snapshot.unpack(driver.machine.snapshot()).state == driver.state
+    driver.accept("repaired", orchestration(environment="staging", repaired_services=("shop",)))
+    driver.finish("repaired")
+    assert broken(driver) == []
+
+
+@pytest.mark.parametrize("claim", ["name", "dependency"])
+def test_a_kubernetes_user_cannot_declare_the_service_of_another_well(driver: StateMachineDriver, claim: str) -> None:
+    leave_broken(driver, CELL)
+    cell = CellDefinition("mail/web", "shop" if claim == "dependency" else None, "slow")
+    user = Impersonation("bob", allowed_namespace="mail")
+    name = "shop" if claim == "name" else "slow"
+    driver.accept("t", orchestration(name=name, cell=cell, steady_state=PROBES, namespace="mail", impersonation=user))
+    assert driver.finish("t").verdict is Verdict.PASSED
+    assert broken(driver) == ["shop"]
+
+
+def test_the_experiments_of_two_namespaces_do_not_share_a_broken_service(driver: StateMachineDriver) -> None:
+    experiment = orchestration(steady_state=PROBES, namespace="shop", impersonation=Impersonation("ann"))
+    leave_broken(driver, experiment)
+    driver.accept("namesake", replace(experiment, namespace="mail"))
+    driver.finish("namesake")
+    [problem] = find_problems(driver.state, driver.now_ms)
+    assert describe_problem(problem).startswith("The task breaks has left the service of shop/test broken")
+    driver.accept("well", experiment)
+    driver.finish("well")
+    assert broken(driver) == []

@@ -32,6 +32,7 @@ from raftchaos.monitoring.notifiers.config import SLACK, WEBHOOK, NotifierSettin
 from raftchaos.monitoring.notifiers.notifier import DeliveryError, Notifier
 from raftchaos.monitoring.notifiers.payloads import webhook_body
 from raftchaos.verdicts.wording.sentences import describe_explanation
+from tests.support.core.suite_cluster import FAILS, SuiteCluster, cell_experiment, suite_of
 from tests.support.core.warning_reports import disk_warning, largest_warning
 from tests.support.report.suite_runs import WEEKLY_RUN, cell, failed, view_of
 from tests.support.services.notification_receiver import NotificationReceiver, run_probe, secret_file
@@ -153,6 +154,22 @@ async def test_a_receiver_can_subscribe_to_failures_only(tmp_path: Path) -> None
         for verdict in "passed", "failed", "observed", "inconclusive", "":
             await notifier.send(replace(VERDICT, verdict=verdict))
     assert [body["verdict"] for body in receiver.bodies] == ["failed", "inconclusive", ""]
+
+
+async def test_a_receiver_of_failures_hears_of_an_accepted_one_only_if_its_faults_remain(tmp_path: Path) -> None:
+    cluster = SuiteCluster()
+    cluster.nodes["n1"].incarnation += 1
+    cluster.must(cluster.registration("n1", notifiers=["pager"]))
+    cluster.script |= {"shop-db-slow": [FAILS], "shop-db-down": [FAILS]}
+    cluster.complete(suite_of(cell_experiment("shop-db-slow", acceptance="The fix is planned."), "shop-db-down"))
+    verdicts = [notice for notice in cluster.state.notices.values() if notice.task]
+    accepted, other = sorted(verdicts, key=lambda notice: notice.task, reverse=True)
+    async with NotificationReceiver() as receiver:
+        settings = NotifierSettings("pager", WEBHOOK, receiver.url, secret_file(tmp_path, KEY), only_failures=True)
+        for notice in (accepted, other, replace(accepted, unconfirmed_nodes=NameSample.from_names(["n1"]))):
+            await Notifier(settings, SystemClock(), CLUSTER, run_probe).send(notice)
+    sent = [(body["task"], body["revertUnconfirmed"]) for body in receiver.bodies]
+    assert sent == [(other.task, False), (accepted.task, True)]
 
 
 async def test_every_receiver_hears_that_a_fault_may_still_be_active(tmp_path: Path) -> None:
