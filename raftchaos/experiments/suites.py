@@ -165,7 +165,7 @@ class SuiteCounts(ApiObject, frozen=True, kw_only=True):
     outdated: Count = 0
     """The cells whose result is no failure, and too old to count."""
     weaker: Count = 0
-    """The cells whose figures have become worse in this run, which a repetition has confirmed."""
+    """The cells that a repetition has confirmed to be weaker: in this run or, for a standing matrix, in any."""
     refreshed: Count | None = None
     """The cells that this run has tested. It is null for a run before 0.6.0, whose counts have only its own results."""
 

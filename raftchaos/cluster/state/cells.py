@@ -74,7 +74,7 @@ class CellHistory(Record, frozen=True, array_like=True):
     duration_ms: Count | None = None
     """How long the task of the latest conclusive result took."""
     source_digest: _Text | None = None
-    """The version of the experiment to which the figures belong, if it is known."""
+    """The `CellDefinition.source_digest` of the latest conclusive result that a suite has got."""
     usual_figures: _PastFigures = ()
     """The figures with which a new result is compared, oldest first."""
     weaker_figures: _PastFigures = ()
@@ -84,6 +84,8 @@ class CellHistory(Record, frozen=True, array_like=True):
     are_figures_of_failures: bool = False
     grounds: Annotated[bytes, Meta(max_length=MAX_JUDGED_CELL_BYTES)] | None = None
     """The encoded grounds of a standing failure. They are the first to go when the cells lack space."""
+    experiment_version: _Name | None = None
+    """The version of the experiment to which the figures belong, if it is known."""
 
     @property
     def standing(self) -> CellResult | None:

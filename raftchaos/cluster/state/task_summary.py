@@ -118,6 +118,8 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     """The URL that the first HTTP probe or load requested, without credentials and query."""
     redirected_since_ms: Count | None = None
     """The time at which the first redirect was granted, if the task had one."""
+    experiment_version: str | None = None
+    """The result of `experiments.version.experiment_version`, if the experiment has a cell."""
 
     @property
     def nodes_omitted(self) -> int:

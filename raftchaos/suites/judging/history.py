@@ -43,7 +43,8 @@ def add_result(
         is_conclusive = result.verdict is Verdict.FAILED
     else:
         is_conclusive = judged.judgment.is_conclusive
-        history, weakening = compare_figures(history, judged.judgment, cell.definition.source_digest, result.ended_ms)
+        version = None if summary is None else summary.experiment_version
+        history, weakening = compare_figures(history, judged.judgment, version, result.ended_ms)
         judged = replace(judged, judgment=replace(judged.judgment, weakening=weakening))
     history = history.after(result, is_conclusive=is_conclusive)
     if history.standing is result:
@@ -54,7 +55,8 @@ def add_result(
             grounds=encode_grounds(judged.grounds) if is_failure and judged and judged.grounds else None,
         )
     if is_conclusive and summary is not None:
-        history = replace(history, duration_ms=_duration_ms(summary))
+        source_digest = cell.definition.source_digest or history.source_digest
+        history = replace(history, duration_ms=_duration_ms(summary), source_digest=source_digest)
     return RecordedResult(history, judged)
 
 

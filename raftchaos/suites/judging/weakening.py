@@ -42,19 +42,17 @@ class Comparison(NamedTuple):
     weakening: Weakening | None = None
 
 
-def compare_figures(
-    history: CellHistory, judgment: CellJudgment, source_digest: str | None, ended_ms: int
-) -> Comparison:
+def compare_figures(history: CellHistory, judgment: CellJudgment, version: str | None, ended_ms: int) -> Comparison:
     """Compare a result with the history before it.
 
     Args:
-        source_digest: The version of the experiment. A task without one is taken to have the known version.
+        version: The version of the experiment. A task without one is taken to have the known version.
     """
     if not judgment.is_conclusive:
         return Comparison(history)
     has_failed = judgment.verdict is Verdict.FAILED
-    is_edited = None not in (source_digest, history.source_digest) and source_digest != history.source_digest
-    history = replace(history, source_digest=source_digest or history.source_digest)
+    is_edited = None not in (version, history.experiment_version) and version != history.experiment_version
+    history = replace(history, experiment_version=version or history.experiment_version)
     if is_edited:
         history = _with_baseline(history, ())
     # The figures of a service that has not recovered show only how long the task has waited for it.

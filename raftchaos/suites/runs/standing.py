@@ -41,7 +41,8 @@ def standing_matrix(state: ClusterState, name: str, now_ms: int) -> StandingMatr
         return None
     run = with_current_comparison(state, run, now_ms)
     cells = run_cells(state, run, now_ms, is_current=True)
-    return StandingMatrix(run, cells, count_cells(cells, run.untested_count))
+    counts = replace(count_cells(cells, run.untested_count), weaker=sum(cell.is_weaker for cell in cells))
+    return StandingMatrix(run, cells, counts)
 
 
 def standing_counts(state: ClusterState, name: str, now_ms: int) -> SuiteCounts | None:

@@ -22,6 +22,7 @@ from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.text import clip
 from raftchaos.experiments.secrets import without_secrets
+from raftchaos.experiments.version import experiment_version
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, AWAY_MS_COUNTER
 from raftchaos.verdicts.evaluation.causes.confinement import confining_namespaces
@@ -87,6 +88,7 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
         namespace=orchestration.namespace,
         confined_to=confining_namespaces(orchestration),
         redirected_since_ms=min((run.granted_ms for run in progress.redirects if run.granted_ms), default=None),
+        experiment_version=None if orchestration.cell is None else experiment_version(orchestration),
     )
 
 

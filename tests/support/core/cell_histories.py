@@ -38,7 +38,7 @@ def _summary() -> FinishedTask:
     driver = StateMachineDriver(1)
     driver.accept("t", orchestration())
     driver.finish("t")
-    return decode_summary(driver.state.finished_tasks["t"])
+    return replace(decode_summary(driver.state.finished_tasks["t"]), experiment_version="1" * 12)
 
 
 class TrackedCell:
@@ -57,6 +57,10 @@ class TrackedCell:
         """Change the definition, or the service's release, for the next tasks."""
         definition = replace(self.stored.definition, **changes)
         self.stored = replace(self.stored, definition=definition, release=release or self.stored.release)
+
+    def use_version(self, version: str | None) -> None:
+        """Set the version of the experiment for the next tasks."""
+        self._summary = replace(self._summary, experiment_version=version)
 
     def add(self, status: TaskStatus = TaskStatus.COMPLETED, **changes: Any) -> CellJudgment:
         """Record a result, which is a pass unless stated otherwise, and return its judgment as it is stored."""

@@ -80,9 +80,9 @@ def test_a_weaker_cell_that_gets_worse_again_is_reported_again() -> None:
 def test_an_edited_experiment_starts_a_new_history() -> None:
     cell = TrackedCell()
     states(cell, USUAL)
-    cell.edit(source_digest=None)
+    cell.use_version(None)
     assert states(cell, WEAK, WEAK) == "?!"
-    cell.edit(source_digest="2")
+    cell.use_version("2")
     assert states(cell, WEAK, WEAK) == ".."
 
 
