@@ -25,6 +25,7 @@ from raftchaos.cluster.state.evaluation import BreachLocation, Evaluation
 from raftchaos.cluster.state.host_settings import ProxyDefinition
 from raftchaos.cluster.state.objectives import ObjectiveAccess
 from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
+from raftchaos.cluster.state.problems import Problem, ServiceHealth
 from raftchaos.cluster.state.redirects import SwitchOutcome
 from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.cluster.state.runs import Survival
@@ -462,6 +463,13 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     CellHistory | None: st.none()
     | st.tuples(st.none() | st.tuples(st.sampled_from("abc"), st.just(1), st.just("failed"), _TEXT)),
     tuple[Damage, ...]: st.lists(st.tuples(_TEXT, _TEXT, _TEXT, st.none(), st.just([["missingProcesses", 1]]))),
+    ServiceHealth: st.fixed_dictionaries({key: st.lists(_TEXT, max_size=2) for key in ("broken", "seenWell")}),
+    list[Problem]: st.lists(
+        st.fixed_dictionaries(
+            {"kind": st.just("brokenService"), "name": _TEXT, "sinceMs": st.none(), "environment": _TEXT}
+        ),
+        max_size=2,
+    ),
     Catalog | None: st.none(),
     Evaluation: st.fixed_dictionaries({"broken": _REASONS}),
     ProbeFailure | None: st.sampled_from([None, to_plain(STATUS_503)]),

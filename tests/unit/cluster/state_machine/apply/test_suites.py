@@ -125,7 +125,7 @@ def test_a_submission_is_idempotent_and_refused_by_a_halt_or_a_freeze(cluster: S
 def test_space_is_reserved_only_for_the_next_result(cluster: SuiteCluster) -> None:
     large = suite_of(*(f"service{number}-db-slow" for number in range(300)))
     cluster.check_all = False
-    for number in range(suite_runs.MAX_UNFINISHED_SUITE_RUNS):
+    for number in range(10):
         cluster.begin(large, f"run-{number}")
     cluster.advance_until(lambda: len(cluster.started) == 2)
     run = cluster.state.suite_runs["run-0"]

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.task_summary import encode_summary
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common import limits
-from raftchaos.common.records.record import pack
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.reasons.execution import CancelRequested
 from raftchaos.experiments.reasons.explanation import Explanation
@@ -34,7 +34,7 @@ def test_the_summary_is_stored_as_proposed_with_the_time_of_its_entry() -> None:
     summary = replace(command.summary, verdict=Verdict.FAILED)  # A leader of another release may judge differently.
     driver.now_ms += 1234
     driver.must(replace(command, summary=summary))
-    assert driver.state.finished_tasks["t"] == pack(replace(summary, ended_ms=driver.now_ms))
+    assert driver.state.finished_tasks["t"] == encode_summary(replace(summary, ended_ms=driver.now_ms))
     assert driver.state.outcome_counts == {"failed/parallel": 1}
 
 
