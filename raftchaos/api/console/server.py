@@ -35,8 +35,8 @@ _RELAYED_HEADERS: Final = (
     "cache-control",
     "location",
 )
-_LONG_TIMEOUTS: Final = {f"{_API_PREFIX}/discovery/suite": 600.0}
-"""The seconds to wait for slow paths. A proposal watches for up to a minute, and checks up to 300 experiments."""
+_LONG_TIMEOUTS: Final = {f"{_API_PREFIX}/discovery/{path}": 120.0 for path in ("suite", "watch")}
+"""The seconds to wait for slow paths. Both watch the services for up to a minute."""
 _PEER_REFRESH_INTERVAL_SECONDS: Final = 60.0
 _NEW_LINK_HINT: Final = "run `raftchaos console` again, and open its link in this browser"
 

@@ -4,9 +4,11 @@ import { authHeaders } from "./session.js";
 
 /** A failed API request, with the API's own message and hint. `status` is 0 if no peer responded. */
 export class ApiError extends Error {
-  constructor(status, { detail, title, hint = "", code = "", hadNoEffect = false } = {}) {
+  constructor(status, { detail, title, hint = "", code = "", details, hadNoEffect = false } = {}) {
     super(detail || title || `the peer responded with ${status}`);
-    Object.assign(this, { status, hint, code, hadNoEffect });
+    Object.assign(this, { status, code, details, hadNoEffect });
+    // That hint is about a file, and the console has none.
+    this.hint = code === "invalid-document" ? "" : hint;
   }
 }
 
@@ -56,18 +58,19 @@ export const post = (path, body = {}) => request(path, { method: "POST", body })
 // The browser may ask where to save a file before it reads the data.
 const DOWNLOAD_LIFETIME_MS = 600_000;
 
+/** Have the browser save a text as a file. */
+export function downloadText(text, fileName, type) {
+  const href = URL.createObjectURL(new Blob([text], { type }));
+  Object.assign(document.createElement("a"), { href, download: fileName }).click();
+  setTimeout(() => URL.revokeObjectURL(href), DOWNLOAD_LIFETIME_MS);
+}
+
 /**
  * Fetch an HTML page from the API, and save it as `name`.html. An ordinary link would not work, because it cannot send
  * the Authorization header.
  */
 export async function downloadPage(path, name) {
-  const page = new Blob([await request(path, { asText: true })], { type: "text/html" });
-  const link = Object.assign(document.createElement("a"), {
-    href: URL.createObjectURL(page),
-    download: `${name}.html`,
-  });
-  link.click();
-  setTimeout(() => URL.revokeObjectURL(link.href), DOWNLOAD_LIFETIME_MS);
+  downloadText(await request(path, { asText: true }), `${name}.html`, "text/html");
 }
 
 /** A template tag that URL-encodes each interpolated value, so that an untrusted name cannot alter the path. */

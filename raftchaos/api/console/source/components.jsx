@@ -1,7 +1,7 @@
 // Small components that all pages share. Names and reasons are untrusted input, so they are only ever rendered as text.
 import { useContext, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { Connectivity, MAJORITY, invalidateAll } from "./live.js";
-import { camelCaseToWords, capitalize, formatDate, formatRelativeTime, toneOf } from "./format.js";
+import { camelCaseToWords, capitalize, formatDate, formatNumber, formatRelativeTime, toneOf } from "./format.js";
 
 /** A state as a colored word, with a symbol for readers who cannot distinguish the colors. */
 export const StateBadge = ({ state, children }) => (
@@ -78,9 +78,55 @@ export const PageTitle = ({ children, subtitle, actions }) => (
  * A table whose `columns` are pairs of `[heading, row => cell]`. The first column holds the row headers.
  *
  * A column that contains only dashes is omitted. On a narrow screen, each row becomes a list without the cells that are
- * a dash. If there are no rows, `emptyMessage` is shown instead.
+ * a dash. If there are no rows, `emptyMessage` is shown instead. With `pageSize`, further rows are shown on request.
  */
-export function Table({ label, columns: allColumns, rows, rowKey, emptyMessage }) {
+export const Table = ({ rows, pageSize = Infinity, ...attributes }) => (
+  <Paged items={rows} pageSize={pageSize}>
+    {(shownRows) => <WholeTable {...attributes} rows={shownRows} />}
+  </Paged>
+);
+
+/** The first `pageSize` of many `items`, and a button that shows more. The child is a function that draws them. */
+export function Paged({ items, pageSize, children: renderItems }) {
+  const [limit, setLimit] = useState(pageSize);
+  const hiddenCount = items.length - limit;
+  return (
+    <>
+      {renderItems(items.slice(0, limit))}
+      {hiddenCount > 0 && (
+        <button type="button" class="more" onClick={() => setLimit(limit + pageSize)}>
+          {hiddenCount > pageSize
+            ? `Show ${pageSize} more of ${formatNumber(hiddenCount)}`
+            : `Show ${hiddenCount} more`}
+        </button>
+      )}
+    </>
+  );
+}
+
+/** An input for the words by which a long list is narrowed down. */
+export const SearchInput = ({ label, value, onChange }) => (
+  <input
+    type="search"
+    class="search"
+    name="search"
+    aria-label={label}
+    placeholder={label}
+    value={value}
+    onInput={(event) => onChange(event.target.value)}
+  />
+);
+
+/** Return whether each word of a search occurs in one of the names. */
+export function matchesSearch(search, names) {
+  const text = names.join(" ").toLowerCase();
+  return search
+    .toLowerCase()
+    .split(/\s+/)
+    .every((word) => text.includes(word));
+}
+
+function WholeTable({ label, columns: allColumns, rows, rowKey, emptyMessage }) {
   const columns = allColumns.filter(([, renderCell], index) => !index || rows.some((row) => renderCell(row) !== "–"));
   // A wide table scrolls within its card. A keyboard can only scroll it if something in it takes the focus.
   return rows.length ? (

@@ -9,6 +9,8 @@ import { EditorView, highlightActiveLine, keymap, lineNumbers } from "@codemirro
 import { tags } from "@lezer/highlight";
 import { isMap, isSeq, parse, parseAllDocuments, stringify } from "yaml";
 
+export { readYaml, rewriteYaml, toYaml } from "./yaml-document.js";
+
 const theme = EditorView.theme({
   "&": { height: "100%", color: "var(--ink)", backgroundColor: "var(--card)", fontSize: "13px" },
   "&.cm-focused": { outline: "2px solid var(--accent)", outlineOffset: "-2px" },

@@ -25,6 +25,15 @@ const EVENTS = Object.keys(EVENT_LABELS);
 /** Return the event of a cell. An instance that is cut off has the fault of the long outage, but a column of its own. */
 export const eventOf = ({ dependency, fault }) => (!dependency && fault === "down" ? "cut-off" : fault);
 export const eventLabel = (event) => EVENT_LABELS[event] ?? event.replaceAll("-", " ");
+export const ONE_INSTANCE = "one instance";
+/** The events as a suite's `skip` and `accepted` name them. */
+export const SUITE_EVENTS = EVENTS.map((event) => (event === "cut-off" ? ONE_INSTANCE : eventLabel(event)));
+/** Return the entry of `skip` or `accepted` that selects one cell. */
+export const selectorOf = (position) => ({
+  service: position.service,
+  ...(position.dependency && { dependency: position.dependency }),
+  event: SUITE_EVENTS[EVENTS.indexOf(eventOf(position))],
+});
 export const compareEvents = (a, b) => EVENTS.indexOf(a) - EVENTS.indexOf(b);
 
 /** Name a service, or its call to a dependency. */
@@ -76,6 +85,7 @@ export function MatrixResults({ cells }) {
       <Table
         label="Latest results of the experiments"
         rows={rows}
+        pageSize={50}
         rowKey={(cell) => cell.task}
         columns={[
           ["Service", (cell) => cell.position.service],

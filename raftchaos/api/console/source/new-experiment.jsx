@@ -7,6 +7,7 @@ import { ActionButton, ApiMessage, Card, PageTitle, ProblemAlert, StateBadge, Te
 import { reachableNames, requestFromNodes } from "./peers.js";
 import { useHasRole } from "./session.js";
 import { formatCount, formatDuration, formatNames, formatNumber, formatParameters } from "./format.js";
+import { ProblemList, YamlEditor } from "./yaml-editor.jsx";
 
 const NO_PROBLEMS = [];
 // The text is validated after the user has stopped typing for this long.
@@ -37,19 +38,18 @@ export function NewExperiment() {
     };
   }, [text]);
   const problems = validation?.problems ?? [];
-  // The editor may still be loading.
-  const replaceText = (newText) => (editorRef.current ? editorRef.current.setText(newText) : setText(newText));
   return (
     <>
       <PageTitle
         subtitle="It is checked as you type. No fault is injected until you run it."
-        actions={<Toolbar onReplaceText={replaceText} text={text} />}
+        actions={<Toolbar onReplaceText={setText} text={text} />}
       >
         New experiment
       </PageTitle>
       <div class="columns new-experiment">
-        <Editor
+        <YamlEditor
           text={text}
+          label="The experiment as YAML"
           onChange={setText}
           problems={isEmptyDraft(text) ? NO_PROBLEMS : problems}
           editorRef={editorRef}
@@ -59,7 +59,7 @@ export function NewExperiment() {
             {isEmptyDraft(text) ? "" : screenReaderSummary(validation ?? {})}
           </p>
           {isEmptyDraft(text) ? (
-            <GettingStarted onReplaceText={replaceText} />
+            <GettingStarted onReplaceText={setText} />
           ) : (
             problems.length > 0 && (
               <ProblemList problems={problems} onGoToLine={(line) => editorRef.current.goToLine(line)} />
@@ -186,56 +186,6 @@ function Toolbar({ onReplaceText, text }) {
     </>
   );
 }
-
-/** The YAML editor, which is loaded on demand. `editorRef` receives the result of `createEditor`. */
-function Editor({ text, onChange, problems, editorRef }) {
-  const containerRef = useRef(null);
-  const latestProps = useRef({});
-  latestProps.current = { text, problems };
-  const [problem, setProblem] = useState(null);
-  useEffect(() => {
-    let cancelled = false;
-    import("./editor.js").then(({ createEditor }) => {
-      if (cancelled || !containerRef.current) return;
-      // The text may have been replaced and validated while the editor was loading.
-      const { text, problems } = latestProps.current;
-      editorRef.current = createEditor(containerRef.current, { text, label: "The experiment as YAML", onChange });
-      editorRef.current.markProblems(problems);
-    }, setProblem);
-    return () => {
-      cancelled = true;
-      editorRef.current?.destroy();
-      editorRef.current = null;
-    };
-  }, []);
-  useEffect(() => editorRef.current?.markProblems(problems), [problems]);
-  return problem ? <ProblemAlert problem={problem} /> : <div class="editor card" ref={containerRef} />;
-}
-
-const ProblemList = ({ problems, onGoToLine }) => (
-  <Card title={formatCount(problems.length, "problem")} class="problems">
-    <ul>
-      {problems.map((problem, index) => (
-        <li key={index}>
-          {problem.line > 0 && (
-            <button type="button" class="plain" onClick={() => onGoToLine(problem.line)}>
-              Line {problem.line}
-            </button>
-          )}
-          {problem.path && <code>{problem.path}</code>}
-          <p>
-            <ApiMessage text={problem.message} />
-          </p>
-          {problem.hint && (
-            <p class="soft">
-              <TextWithCode text={problem.hint} />
-            </p>
-          )}
-        </li>
-      ))}
-    </ul>
-  </Card>
-);
 
 /** What the experiment would affect, step by step, and whether the cluster would accept it. */
 function Preview({ preview, spec }) {

@@ -1,5 +1,5 @@
-// The overview page: whether it is safe to start an experiment, followed by the running experiments, the nodes, the
-// warnings, what will run out next, and scheduled and recent experiments.
+// The overview page: whether it is safe to start an experiment, followed by the open problems, the running experiments,
+// the nodes, the warnings, what will run out next, and scheduled and recent experiments.
 import { useContext, useState } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { Connectivity, useQuery } from "./live.js";
@@ -7,6 +7,7 @@ import { Card, Loading, NARROW_SCREEN, OutcomeBadge, RelativeTime } from "./comp
 import { NextLimits } from "./next-limits.jsx";
 import { TaskTable } from "./tasks.jsx";
 import { nodeState, useClusterStatus, withoutSilentPeer } from "./peers.js";
+import { ExpiredTokens, Problems } from "./problems.jsx";
 import { useHasRole } from "./session.js";
 import { Warnings } from "./warnings.jsx";
 import { capitalize, compareNames, formatCount, formatNames, hasEnded, toneOf } from "./format.js";
@@ -27,6 +28,8 @@ export function Overview({ status, connectionProblem }) {
   return (
     <>
       <SafetySummary status={status} clusterStatus={clusterStatus} nodes={cluster?.nodes} isUnknown={isUnknown} />
+      <Problems problems={status.problems ?? []} />
+      <ExpiredTokens />
       {running.map((task) => (
         <RunningTask key={task.id} task={task} />
       ))}

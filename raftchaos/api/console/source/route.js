@@ -1,5 +1,6 @@
 // The address of the page, which is the only record of what the console shows.
 import { useLayoutEffect, useState } from "preact/hooks";
+import { encodePath } from "./api.js";
 
 const REPLACE_EVENT = "addressreplace";
 
@@ -33,3 +34,7 @@ export function replaceAddress(address) {
   history.replaceState(null, "", address);
   dispatchEvent(new Event(REPLACE_EVENT));
 }
+
+export const suiteAddress = (name) => encodePath`#/services/suites/${name}`;
+export const suiteEditorAddress = (name) => `${suiteAddress(name)}/edit`;
+export const suiteRunAddress = (id) => encodePath`#/services/runs/${id}`;

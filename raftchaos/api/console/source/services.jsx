@@ -4,9 +4,11 @@ import { encodePath, request } from "./api.js";
 import { ActionButton, Card, Loading, PageTitle, Table } from "./components.jsx";
 import { PEER, useQuery } from "./live.js";
 import { MatrixResults, summarizeCall } from "./matrix.jsx";
-import { NewSuite } from "./new-suite.jsx";
+import { CallTest } from "./call-test.jsx";
+import { SavedSuite } from "./saved-suite.jsx";
 import { REMARKS, ServiceGraph, clientOf } from "./service-graph.jsx";
 import { useHasRole } from "./session.js";
+import { SuiteEditor } from "./suite-editor.jsx";
 import { SuiteRun } from "./suite-run.jsx";
 import { Suites } from "./suites.jsx";
 
@@ -85,11 +87,13 @@ function ServiceMap({ map, cells, watchButton }) {
   );
 }
 
-/** The pages below `#/services`: `runs/ID`, `new` and `test/SERVICE/DEPENDENCY`. */
-export function ServicesDetail({ segments: [kind, name, dependency] }) {
-  if (kind === "runs" && name) return <SuiteRun id={name} />;
-  if (kind === "test" && dependency) return <NewSuite call={{ service: name, dependency }} />;
-  return kind === "new" ? <NewSuite call={null} /> : <Services />;
+/** The pages below `#/services`: `new`, `suites/NAME`, `suites/NAME/edit`, `runs/ID` and `test/SERVICE/DEPENDENCY`. */
+export function ServicesDetail({ segments: [kind, name, detail], status }) {
+  if (kind === "runs" && name) return <SuiteRun id={name} status={status} />;
+  if (kind === "test" && detail) return <CallTest call={{ service: name, dependency: detail }} />;
+  if (kind === "suites" && name)
+    return detail === "edit" ? <SuiteEditor name={name} status={status} /> : <SavedSuite name={name} status={status} />;
+  return kind === "new" ? <SuiteEditor name={null} status={status} /> : <Services />;
 }
 
 export function Services() {

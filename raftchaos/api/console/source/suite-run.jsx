@@ -1,20 +1,11 @@
 // The page of one suite run: its progress, its summary and its table. All results come judged from the API.
 import { downloadPage, encodePath, post } from "./api.js";
-import {
-  ActionButton,
-  ApiMessage,
-  Card,
-  Loading,
-  PageTitle,
-  RelativeTime,
-  StateBadge,
-  Table,
-  TextWithCode,
-} from "./components.jsx";
-import { camelCaseToWords, formatCount, formatDate, formatEstimate, formatNumber } from "./format.js";
+import { ActionButton, ApiMessage, Card, Loading, PageTitle, RelativeTime, StateBadge, Table } from "./components.jsx";
+import { camelCaseToWords, formatCount, formatDate, formatEstimate } from "./format.js";
 import { PEER, useQuery } from "./live.js";
-import { compareEvents, describePart, describePosition, eventLabel, eventOf } from "./matrix.jsx";
+import { suiteAddress, suiteRunAddress } from "./route.js";
 import { useHasRole } from "./session.js";
+import { Counts, Results, TaskLink, Trend, describeShare, useCellsQuery } from "./suite-results.jsx";
 
 // The values are `[tone, words]`.
 const EXIT_CODES = {
@@ -30,22 +21,10 @@ const STOP_REASONS = {
   frozen: "A freeze has ended it.",
   outOfTime: "Its time window had no room for the other experiments.",
   abandoned: "The command that started it has ended.",
-  tokenInvalid: "The token of its owner was revoked or has expired.",
+  tokenInvalid: "The token of its owner is no longer valid.",
   restored: "The cluster was restored from a backup meanwhile.",
+  stateFull: "The cluster has no space for a further result. Forget a suite that you no longer need.",
 };
-const CELL_TONES = { passed: "good", failed: "bad", couldNotTell: "doubt", gone: "doubt" };
-const CHANGE_TONES = { newlyFailed: "bad", newlyPassed: "good", undecided: "doubt" };
-const COUNT_LABELS = {
-  failed: "Failed",
-  accepted: "Accepted failures",
-  couldNotTell: "Inconclusive",
-  notApplicable: "Do not apply",
-  notRun: "Not run",
-  gone: "Gone",
-  untested: "Untested",
-};
-
-export const suiteRunAddress = (id) => encodePath`#/services/runs/${id}`;
 
 const describeRun = ({ status, exitCode }) =>
   exitCode === null ? ["live", status] : (EXIT_CODES[exitCode] ?? ["doubt", `exit code ${exitCode}`]);
@@ -66,12 +45,9 @@ export const DownloadButton = ({ run, ...attributes }) => (
   </ActionButton>
 );
 
-const TaskLink = ({ task, children }) => (task ? <a href={encodePath`#/tasks/${task}`}>{children}</a> : children);
-// As in the report, a share is rounded down, so that only a flawless run has 100 %. 100 × 0.29 is slightly below 29.
-const formatShare = (share) => `${Math.floor(100 * share + 1e-9)}\u00a0%`;
-
-export function SuiteRun({ id }) {
-  const { data: run, problem } = useQuery(encodePath`/suite-runs/${id}`, { seconds: 5 });
+export function SuiteRun({ id, status }) {
+  const { data: run, problem } = useCellsQuery(encodePath`/suite-runs/${id}`, (data) => data.cells);
+  const { data: saved } = useQuery("/suites", { seconds: 60, events: false });
   const isOperator = useHasRole("operator");
   if (!run)
     return (
@@ -80,12 +56,17 @@ export function SuiteRun({ id }) {
         <Loading problem={problem} />
       </>
     );
-  const { failures, changes, trend } = run.summary;
-  const tasks = new Map(run.cells.map((cell) => [cell.experiment, cell.task]));
-  const stop = () => post(encodePath`/suite-runs/${id}/cancel`, { reason: "in the console" });
+  const isSaved = Boolean(saved?.suites.some((suite) => suite.name === run.suite));
   const actions = (
     <>
-      {isOperator && ["pending", "running"].includes(run.status) && <ActionButton perform={stop}>Stop</ActionButton>}
+      {isOperator && ["pending", "running"].includes(run.status) && (
+        <StopButton run={run} unfinishedRuns={status?.suiteRuns ?? []} />
+      )}
+      {isSaved && (
+        <a class="button" href={suiteAddress(run.suite)}>
+          Open the suite
+        </a>
+      )}
       <DownloadButton run={run} class={run.progress ? "" : "primary"} />
     </>
   );
@@ -99,30 +80,49 @@ export function SuiteRun({ id }) {
         Suite {run.suite}
       </PageTitle>
       <Outcome run={run} />
-      {failures.length > 0 && <Failures failures={failures} tasks={tasks} />}
-      {changes.length > 0 && <Changes changes={changes} tasks={tasks} />}
-      {run.cells.length > 0 && <Cells run={run} />}
+      <Results run={run} isEditable={isOperator && isSaved} statedReason={leadingRefusal(run)} />
       {!run.hasDetails && <p class="none">The cluster has kept only the counts of this run.</p>}
-      <Coverage run={run} />
       <OtherTasks run={run} />
-      {trend.length > 1 && <Trend trend={trend} />}
+      <Trend trend={run.summary.trend} />
     </>
   );
 }
 
+/** A button that stops a run. The runs of its suite that wait behind it would go on with the faults, so they stop too. */
+function StopButton({ run, unfinishedRuns }) {
+  const runsOfSuite = unfinishedRuns.filter((other) => other.suite === run.suite).map((other) => other.id);
+  const laterIds = runsOfSuite[0] === run.id ? runsOfSuite.slice(1) : [];
+  const stop = async () => {
+    for (const id of [...laterIds, run.id])
+      await post(encodePath`/suite-runs/${id}/cancel`, { reason: "in the console" });
+  };
+  const confirmation = {
+    title: `Stop all runs of ${run.suite}?`,
+    text: `This also stops ${formatCount(laterIds.length, "waiting run")}, which would otherwise begin next.`,
+    confirmLabel: "Stop all",
+  };
+  return (
+    <ActionButton perform={stop} confirmation={laterIds.length ? confirmation : undefined}>
+      Stop
+    </ActionButton>
+  );
+}
+
 /** Return the first reason for a refusal in a run that has ended without testing a cell. */
-const leadingRefusal = ({ progress, summary, cells }) =>
-  progress || summary.passedShare !== null ? undefined : cells.find((cell) => cell.error)?.error;
+const leadingRefusal = (run) =>
+  run.progress || hasTestedCells(run) ? undefined : run.cells.find((cell) => cell.error)?.error;
+
+// A run of a release before 0.6.0 has no `refreshed`, and its share comes from its own results.
+const hasTestedCells = ({ counts, summary }) => summary.passedShare !== null && counts.refreshed !== 0;
 
 function Outcome({ run }) {
   const { progress, counts, summary } = run;
   const [tone] = describeRun(run);
   const refusal = leadingRefusal(run);
-  let headline = counts.notRun ? "No cell was tested" : "No cell applies";
+  let headline = counts.notRun || summary.passedShare !== null ? "No cell was tested" : "No cell applies";
   if (progress) headline = `${progress.done} of ${formatCount(progress.total, "experiment")} done`;
-  else if (summary.passedShare !== null)
-    headline = `${formatShare(summary.passedShare)} of the applicable cells passed`;
-  const shownCounts = Object.entries(COUNT_LABELS).filter(([name]) => counts[name]);
+  else if (hasTestedCells(run)) headline = describeShare(summary.passedShare);
+  const earlierCount = run.cells.filter((cell) => cell.isCarriedOver).length;
   return (
     <div class={`verdict ${tone}`}>
       <p role="status">
@@ -136,22 +136,13 @@ function Outcome({ run }) {
         </p>
       )}
       {run.stopReason && <p>{STOP_REASONS[run.stopReason] ?? camelCaseToWords(run.stopReason)}</p>}
-      <dl>
-        {[["passed", "Passed"], ...shownCounts].map(([name, label]) => (
-          <div key={name}>
-            <dt>{label}</dt>
-            <dd>{formatNumber(counts[name])}</dd>
-          </div>
-        ))}
-        {progress && run.windowEndsMs && (
-          <div>
-            <dt>The window ends</dt>
-            <dd>
-              <RelativeTime ms={run.windowEndsMs} />
-            </dd>
-          </div>
-        )}
-      </dl>
+      {earlierCount > 0 && <p>The counts include {formatCount(earlierCount, "result")} from before this run.</p>}
+      {progress && run.windowEndsMs && (
+        <p>
+          The window ends <RelativeTime ms={run.windowEndsMs} />.
+        </p>
+      )}
+      <Counts counts={counts} cells={run.cells} />
       {progress && <progress value={progress.done} max={progress.total} aria-label="Progress" />}
     </div>
   );
@@ -180,132 +171,6 @@ function Activity({ progress: { task, experiment, isRepetition, restartedService
   );
 }
 
-const Failures = ({ failures, tasks }) => (
-  <Card title="Failures, worst first" class="failures">
-    <ol>
-      {failures.map((failure) => (
-        <li key={failure.experiment} class={`insight ${failure.isAccepted ? "calm" : "bad"}`}>
-          <strong>
-            <TaskLink task={tasks.get(failure.experiment)}>{describePosition(failure.position)}</TaskLink>
-          </strong>{" "}
-          {failure.isNew && <StateBadge state="failed">new</StateBadge>}{" "}
-          {failure.isAccepted && <StateBadge state="accepted" />}
-          <p>
-            <ApiMessage text={failure.text} />
-          </p>
-          {failure.fix && (
-            <p>
-              <strong>Fix:</strong> <TextWithCode text={failure.fix} />
-            </p>
-          )}
-        </li>
-      ))}
-    </ol>
-  </Card>
-);
-
-const Changes = ({ changes, tasks }) => (
-  <Card title="What has changed">
-    <Table
-      label="Changes"
-      rows={changes}
-      rowKey={(change) => change.experiment}
-      columns={[
-        [
-          "Cell",
-          (change) => <TaskLink task={tasks.get(change.experiment)}>{describePosition(change.position)}</TaskLink>,
-        ],
-        ["Change", ({ kind }) => <span class={`state ${CHANGE_TONES[kind] ?? "calm"}`}>{camelCaseToWords(kind)}</span>],
-        ["Details", (change) => <TextWithCode text={change.text} />],
-      ]}
-    />
-  </Card>
-);
-
-/** The table, with a row for each link and a column for each event. Below it are the reasons for missing results. */
-function Cells({ run }) {
-  const { cells: plainCells, summary, progress } = run;
-  const statedReason = leadingRefusal(run);
-  const cells = plainCells.map((cell, index) => ({ ...cell, ...summary.cells[index] }));
-  const rows = [...Map.groupBy(cells, ({ position }) => JSON.stringify([position.service, position.dependency]))];
-  const events = [...new Set(cells.map((cell) => eventOf(cell.position)))].sort(compareEvents);
-  const isCurrent = (cell) => progress?.task && !progress.restartedService && progress.experiment === cell.experiment;
-  const renderCell = (cell) => (
-    <div key={cell.experiment}>
-      <TaskLink task={isCurrent(cell) ? progress.task : cell.task}>
-        {isCurrent(cell) ? (
-          <StateBadge state="running" />
-        ) : (
-          <span class={`state ${CELL_TONES[cell.status] ?? "calm"}`}>{cell.label}</span>
-        )}
-      </TaskLink>
-    </div>
-  );
-  const eventColumn = (event) => [
-    eventLabel(event),
-    ([, rowCells]) => {
-      const found = rowCells.filter((cell) => eventOf(cell.position) === event);
-      return found.length ? found.map(renderCell) : "–";
-    },
-  ];
-  const unexplained = cells.filter(
-    (cell) =>
-      ["couldNotTell", "doesNotApply", "notRun"].includes(cell.status) &&
-      reasonOf(cell) &&
-      reasonOf(cell) !== statedReason,
-  );
-  return (
-    <Card title="Dependencies against events" class="cells">
-      <Table
-        label="Cells"
-        rows={rows}
-        rowKey={([key]) => key}
-        columns={[
-          ["Service", ([, [cell]]) => cell.position.service],
-          ["Dependency", ([, [cell]]) => cell.position.dependency ?? "one instance"],
-          ...events.map(eventColumn),
-        ]}
-      />
-      {unexplained.map((cell) => (
-        <p key={cell.experiment} class="soft hint">
-          <strong>{describePosition(cell.position)}:</strong> <ApiMessage text={reasonOf(cell)} />{" "}
-          <TextWithCode text={cell.advice ?? ""} />
-        </p>
-      ))}
-    </Card>
-  );
-}
-
-const reasonOf = ({ blockedBy, error, inapplicableStep, explanation }) =>
-  blockedBy ? `skipped, because ${blockedBy} was left broken.` : (error ?? inapplicableStep ?? explanation);
-
-/** How the suite differs from the system that was running when the run began. */
-function Coverage({ run: { untested, gone, counts } }) {
-  if (!untested.length && !gone.length) return null;
-  const rows = [...untested.map((part) => [part, "untested"]), ...gone.map((part) => [part, "gone"])];
-  return (
-    <Card title="The system has changed">
-      <Table
-        label="Untested and gone"
-        rows={rows}
-        rowKey={([part]) => describePart(part)}
-        columns={[
-          ["Service or call", ([part]) => describePart(part)],
-          ["State", ([, state]) => <StateBadge state="inconclusive">{state}</StateBadge>],
-        ]}
-      />
-      {counts.untested > untested.length && (
-        <p class="soft hint">{counts.untested - untested.length} more are untested.</p>
-      )}
-      {untested.length > 0 && (
-        <p class="soft hint">
-          <TextWithCode text="What is untested got no fault. To add it, create the suite again, or run `raftchaos init --all` and `raftchaos suite save` if you keep its files." />
-        </p>
-      )}
-    </Card>
-  );
-}
-
 /** The restarts of broken services, and the experiments that have no cell. */
 function OtherTasks({ run: { restarts, otherExperiments } }) {
   const rows = [
@@ -331,25 +196,3 @@ function OtherTasks({ run: { restarts, otherExperiments } }) {
     </Card>
   );
 }
-
-const Trend = ({ trend }) => (
-  <Card title="Share of the applicable cells that passed" class="shares">
-    <Table
-      label="Trend"
-      rows={trend.toReversed()}
-      rowKey={(point) => point.run}
-      columns={[
-        ["Run", (point) => <a href={suiteRunAddress(point.run)}>{formatDate(point.endedMs)}</a>],
-        ["Passed", (point) => `${point.passed} of ${point.applicable}`],
-        [
-          "Share",
-          ({ passedShare }) => (
-            <>
-              <progress value={passedShare} aria-hidden="true" /> {formatShare(passedShare)}
-            </>
-          ),
-        ],
-      ]}
-    />
-  </Card>
-);

@@ -1,11 +1,12 @@
 // The saved suites and the latest suite runs, which the services page shows above its map.
 import { encodePath, post, request, usePostOnce } from "./api.js";
 import { ActionButton, Card, Loading, RelativeTime, StateBadge, Table } from "./components.jsx";
-import { formatCount, formatDate, formatDuration, formatNames } from "./format.js";
+import { formatCount, formatDate, formatDayAndTime, formatDuration, formatNames, formatNumber } from "./format.js";
 import { useQuery } from "./live.js";
+import { suiteAddress, suiteEditorAddress, suiteRunAddress } from "./route.js";
 import { renderSkips } from "./schedules.jsx";
 import { useHasRole } from "./session.js";
-import { DownloadButton, SuiteRunBadge, suiteRunAddress } from "./suite-run.jsx";
+import { DownloadButton, SuiteRunBadge } from "./suite-run.jsx";
 
 // The page of a run links to the earlier ones of its suite.
 const MAX_LISTED_RUNS = 5;
@@ -25,9 +26,9 @@ export function Suites() {
             rowKey={(suite) => suite.name}
             emptyMessage="None yet. A suite tests each service against its dependencies, on request or every week."
             columns={[
-              ["Suite", (suite) => suite.name],
+              ["Suite", (suite) => <a href={suiteAddress(suite.name)}>{suite.name}</a>],
               ["Gives faults to", (suite) => formatNames(suite.services) || "–"],
-              ["Experiments", (suite) => suite.experiments.length],
+              ["Cells", (suite) => formatNumber(suite.cellCount)],
               ["Schedule", renderSchedule],
               ["Window", (suite) => (suite.windowSeconds ? formatDuration(suite.windowSeconds) : "–")],
               ["Skipped", (suite) => renderSkips(suite.schedule?.firings ?? [])],
@@ -62,24 +63,26 @@ export function Suites() {
   );
 }
 
-function renderSchedule({ schedule, missingSecrets }) {
+export function renderSchedule({ schedule, missingSecrets }) {
   if (missingSecrets.length) return <StateBadge state="paused">lacks {missingSecrets.join(", ")}</StateBadge>;
   if (!schedule) return "–";
+  const [nextMs] = schedule.upcomingMs;
   return (
     <>
       <code>{schedule.when}</code> <span class="soft">{schedule.timeZone}</span>
       <div>
-        {schedule.suspended ? (
-          <StateBadge state="paused">suspended</StateBadge>
-        ) : (
-          <RelativeTime ms={schedule.upcomingMs[0]} />
+        {schedule.suspended && <StateBadge state="paused">suspended</StateBadge>}
+        {nextMs && (
+          <>
+            next on {formatDayAndTime(nextMs)}, <RelativeTime ms={nextMs} />
+          </>
         )}
       </div>
     </>
   );
 }
 
-const renderLastRun = ({ runs: [run] }) =>
+export const renderLastRun = ({ runs: [run] }) =>
   run ? (
     <>
       <SuiteRunBadge run={run} />{" "}
@@ -91,7 +94,7 @@ const renderLastRun = ({ runs: [run] }) =>
     "none yet"
   );
 
-function SuiteActions({ suite: { name, schedule, services, experiments, mayRestartServices } }) {
+export function SuiteActions({ suite: { name, schedule, services, cellCount, mayRestartServices, runs } }) {
   const postOnce = usePostOnce();
   const path = encodePath`/suites/${name}`;
   const start = async () => {
@@ -101,9 +104,19 @@ function SuiteActions({ suite: { name, schedule, services, experiments, mayResta
   const startQuestion = {
     title: `Start the suite ${name}?`,
     text:
-      `It runs ${formatCount(experiments.length, "experiment")}${services.length ? ` on ${formatNames(services, 12)}` : ""}. Real requests will fail.` +
+      `It runs ${formatCount(cellCount, "experiment")}${services.length ? ` on ${formatNames(services, 12)}` : ""}. Real requests will fail.` +
       (mayRestartServices ? " Services may be restarted." : ""),
     confirmLabel: "Start it",
+  };
+  const queueQuestion = {
+    title: `The suite ${name} is already running`,
+    text: "A second run would wait, and begin with its faults as soon as the first one has ended.",
+    confirmLabel: "Queue a second run",
+  };
+  const isRunning = runs.some((run) => run.exitCode === null);
+  const forget = async () => {
+    await request(path, { method: "DELETE" });
+    location.hash = "#/services";
   };
   const forgetQuestion = {
     title: `Forget the suite ${name}?`,
@@ -112,15 +125,18 @@ function SuiteActions({ suite: { name, schedule, services, experiments, mayResta
   };
   return (
     <span class="actions">
-      <ActionButton perform={start} confirmation={startQuestion}>
+      <ActionButton perform={start} confirmation={isRunning ? queueQuestion : startQuestion}>
         Start…
       </ActionButton>
+      <a class="button" href={suiteEditorAddress(name)}>
+        Edit
+      </a>
       {schedule && (
         <ActionButton perform={() => post(`${path}/${schedule.suspended ? "resume" : "suspend"}`)}>
           {schedule.suspended ? "Continue" : "Suspend"}
         </ActionButton>
       )}
-      <ActionButton perform={() => request(path, { method: "DELETE" })} confirmation={forgetQuestion}>
+      <ActionButton perform={forget} confirmation={forgetQuestion}>
         Forget…
       </ActionButton>
     </span>
