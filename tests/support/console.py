@@ -6,6 +6,7 @@ import json
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 
 from tests.support.processes.browser_driver import Browser
@@ -47,6 +48,47 @@ async def type_into(browser: Browser, field: str, text: str) -> None:
     await browser.until(element)
     await browser.value(f"{element}.focus(); {element}.select()")
     await browser.type(text)
+
+
+async def choose(browser: Browser, field: str, value: str) -> None:
+    """Choose a value in the list with this name."""
+    element = f"document.querySelector({json.dumps(f'select[name={field}]')})"
+    await browser.until(element)
+    await browser.value(f"{element}.value = {json.dumps(value)}; {element}.dispatchEvent(new Event('change'))")
+
+
+async def toggle(browser: Browser, label: str) -> None:
+    """Press the space bar on the box with this name or accessible label."""
+    box = (
+        "[...document.querySelectorAll('[type=checkbox]:enabled')]"
+        f".find((box) => [box.name, box.ariaLabel].includes({json.dumps(label)}))"
+    )
+    await browser.until(box)
+    await browser.value(f"{box}.focus()")
+    await browser.press(" ")
+
+
+async def check_layout(browser: Browser, packages: Path) -> None:
+    """Assert that the page is accessible, and fits a phone and a desktop. `packages` is the fixture of that name."""
+    await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
+    violations = "axe.run().then((result) => result.violations.map((rule) => [rule.id, rule.nodes[0].html]))"
+    for pixels, dark in ((375, False), (1280, True), (1280, False)):
+        await browser.width(pixels)
+        await browser.dark(dark)
+        await browser.until(f"document.documentElement.scrollWidth <= {pixels}")
+        assert await browser.value(violations) == []
+
+
+def suite_document(spec: dict[str, Any]) -> dict[str, Any]:
+    """Return a ChaosSuite named weekly."""
+    return {"apiVersion": "raftchaos.io/v1", "kind": "ChaosSuite", "metadata": {"name": "weekly"}, "spec": spec}
+
+
+async def save_suite(browser: Browser) -> None:
+    """Save the suite in the editor, and wait for its page."""
+    await browser.click("Save the suite…")
+    await browser.click("Accept and save")
+    await browser.until("/^#.services.suites.[^/]+$/.test(location.hash)")
 
 
 async def table_rows(browser: Browser, label: str) -> list[dict[str, str]]:

@@ -152,13 +152,13 @@ class Browser:
                 )
             await asyncio.sleep(pause_seconds)
 
-    async def download(self, words: str, folder: Path) -> Path:
-        """Click the button with the given label, and return the HTML file that it saves in an empty folder."""
+    async def download(self, words: str, folder: Path, pattern: str = "*.html") -> Path:
+        """Click the button with the given label, and return the file that it saves in an empty folder."""
         await self.call("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(folder))
         await self.click(words)
         async with asyncio.timeout(60):
             # Chromium gives a file its name only once it is complete.
-            while not (files := await asyncio.to_thread(lambda: list(folder.glob("*.html")))):  # noqa: ASYNC110
+            while not (files := await asyncio.to_thread(lambda: list(folder.glob(pattern)))):  # noqa: ASYNC110
                 await asyncio.sleep(0.05)
         return files[0]
 

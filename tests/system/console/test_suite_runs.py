@@ -7,7 +7,16 @@ from typing import Any
 import pytest
 
 from raftchaos.experiments.cells import CellPosition, FaultKind
-from tests.support.console import finished_suite_run, go_to, table_rows
+from tests.support.console import (
+    ConsoleLinkFactory,
+    check_layout,
+    finished_suite_run,
+    go_to,
+    save_suite,
+    table_rows,
+    toggle,
+    type_into,
+)
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage
 from tests.support.services.service_chain import service_chain
@@ -15,7 +24,17 @@ from tests.support.services.service_chain import service_chain
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
 HOSTILE = "<img src=x onerror=hacked=1>"
-OPERATORS_CONTROLS = {"New suite", "Start…", "Forget…", "Stop", "Test this call", "Find what can be tested"}
+OPERATORS_CONTROLS = {
+    "New suite",
+    "Start…",
+    "Forget…",
+    "Stop",
+    "Edit",
+    "Accept…",
+    "Skip…",
+    "Test this call",
+    "Find what can be tested",
+}
 
 
 def suite(shop: Shop, *, is_weak: bool) -> dict[str, Any]:
@@ -40,13 +59,7 @@ async def check_page(browser: Browser, packages: Path) -> None:
     """Assert that the page offers a viewer no action, is accessible, and fits a phone and a desktop."""
     labels = await browser.value("[...document.querySelectorAll('main :is(button, a)')].map((one) => one.innerText)")
     assert not OPERATORS_CONTROLS.intersection(labels)
-    await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
-    violations = "axe.run().then((result) => result.violations.map((rule) => [rule.id, rule.nodes[0].html]))"
-    for pixels, dark in ((375, False), (1280, True), (1280, False)):
-        await browser.width(pixels)
-        await browser.dark(dark)
-        await browser.until(f"document.documentElement.scrollWidth <= {pixels}")
-        assert await browser.value(violations) == []
+    await check_layout(browser, packages)
 
 
 async def test_a_viewer_follows_a_run_and_keeps_its_report(
@@ -87,7 +100,53 @@ async def test_a_viewer_follows_a_run_and_keeps_its_report(
     await check_page(browser, packages)
     report = await browser.download("Download the report", tmp_path / "downloads")
 
+    await browser.click("Open the suite")
+    await browser.sees("Saved by")
+    await browser.until("document.querySelector('.failures')")
+    await check_page(browser, packages)
     await go_to(browser, "services/new")
     await browser.sees("requires the role operator")
     await browser.open(report.as_uri())
     await browser.sees("basket")
+
+
+async def test_a_failed_cell_is_accepted_and_skipped(
+    cluster: Cluster, shop: Shop, browser: Browser, link: ConsoleLinkFactory, packages: Path, tmp_path: Path
+) -> None:
+    await asyncio.to_thread(shop.start, 1)
+    peer = cluster["node-1"]
+
+    def saved_spec() -> Any:
+        return peer.get("/api/v1/suites/weekly/document")["document"]["spec"]
+
+    with service_chain(tmp_path, ["basket", "prices"]):
+        peer.post("/api/v1/suites", {"document": suite(shop, is_weak=True)}, 60)
+        peer.post("/api/v1/suites/weekly/start", {"id": "first"}, 60)
+        await finished_suite_run(peer, "first")
+    original = saved_spec()
+    cell = {"service": "basket", "dependency": "prices", "event": "errors"}
+    await browser.open(link(cluster))
+    await go_to(browser, "services/suites/weekly")
+    await browser.click("Accept…")
+    await check_layout(browser, packages)
+    await type_into(browser, "reason", "Prices are essential.")
+    await browser.press("Enter")
+    await browser.sees("The suite accepts this failure")
+    await browser.sees("Accepted failures")
+    assert saved_spec() == {**original, "accepted": [{**cell, "reason": "Prices are essential."}]}
+
+    await browser.click("Change that")
+    await browser.click("Remove")
+    await toggle(browser, f"{HOSTILE} → prices")
+    await browser.sees("1 experiment will give faults to basket")
+    await toggle(browser, f"{HOSTILE} → prices")
+    await browser.sees("2 experiments will give faults")
+    await save_suite(browser)
+    assert saved_spec() == original, "a box for a handwritten cell plans no others"
+
+    await go_to(browser, "services/runs/first")
+    await browser.click("Skip…")
+    await browser.click("Skip the cell")
+    await browser.sees("The suite skips this cell")
+    assert saved_spec() == {**original, "skip": [cell]}
+    assert not await browser.value("window.hacked")

@@ -5,7 +5,17 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.console import ConsoleLinkFactory, finished_suite_run, go_to, table_rows, type_into
+from tests.support.console import (
+    ConsoleLinkFactory,
+    choose,
+    finished_suite_run,
+    go_to,
+    save_suite,
+    suite_document,
+    table_rows,
+    toggle,
+    type_into,
+)
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import Cluster, PeerProcess
 from tests.support.requirements import require_programs
@@ -42,49 +52,79 @@ async def test_a_suite_holds_only_what_was_accepted(
     await browser.click("New suite")
     await type_into(browser, "seconds", "3")
     await browser.press("Enter")
-    await browser.sees("What would get faults", PLAN_TIMEOUT_SECONDS)
-    planned = {row["Service"]: row for row in await table_rows(browser, "Planned experiments")}
-    assert "stock: slow, errors, short outage" in planned["orders"]["Events at each dependency"]
-    for service in planned.keys() - {"orders"}:
-        await browser.value(f"document.querySelector('[type=checkbox][value=\"{service}\"]').focus()")
-        await browser.press(" ")
+    await browser.sees("slow, errors, short outage", PLAN_TIMEOUT_SECONDS)
+    services = await browser.value("[...document.querySelectorAll('.services strong')].map((one) => one.innerText)")
+    for service in set(services) - {"orders"}:
+        await toggle(browser, service)
     await browser.sees("will give faults to orders, in about")
     await type_into(browser, "name", "weekly")
-
-    # The experiments were written without this consent, so they cannot be saved with it.
-    await browser.value("document.querySelector('[name=restartService]').focus()")
-    await browser.press(" ")
-    await browser.until("!document.body.innerText.includes('Save the suite')")
-    await browser.click("Find what can be tested")
-    await browser.sees("will give faults to orders, in about", PLAN_TIMEOUT_SECONDS)
+    await toggle(browser, "restartService")
     await type_into(browser, "window", "90.5")
-    await type_into(browser, "cron", "every monday")
-    await browser.press("Enter")
-    await browser.click("Accept and save")
-    await browser.sees("That did not work")
-    await browser.click("Close")
-    await type_into(browser, "timeZone", "Europe/Berlin")
+    await choose(browser, "days", "cron")
     await type_into(browser, "cron", "0 3 29 2 *")
-    await browser.press("Enter")
+    await choose(browser, "timeZone", "Europe/Berlin")
+
+    await browser.call("Page.reload")
+    await browser.click("Save the suite…")
     await browser.until("document.querySelector('dialog')?.innerText.includes('allow raftchaos to restart services')")
     assert system.get("/api/v1/suites")["suites"] == []
     assert system.get("/api/v1/tasks")["tasks"] == []
     await browser.click("Accept and save")
-    await browser.until("location.hash === '#/services'")
+    await browser.sees("The suite has not run yet")
     suite = system.get("/api/v1/suites/weekly")
     assert (suite["services"], suite["windowSeconds"], suite["mayRestartServices"]) == (["orders"], 5430, True)
     assert (suite["schedule"]["when"], suite["schedule"]["timeZone"]) == ("0 3 29 2 *", "Europe/Berlin")
+    assert await table_rows(browser, "Links that get faults") == [{"Service": "orders", "Its calls to": "stock"}]
+    await browser.sees("next on 29 Feb")
 
     await browser.click("Start…")
     await browser.click("Start it")
     run_id = await opened_run(browser)
-    await browser.sees(f"1 of {len(suite['experiments'])} experiments done", RUN_TIMEOUT_SECONDS)
+    await browser.sees("Now: ", RUN_TIMEOUT_SECONDS)
+    await browser.click("Open the suite")
+    await browser.sees("The suite is running")
+    await browser.click("Start…")
+    await browser.sees("The suite weekly is already running")
+    await browser.click("Queue a second run")
+    second_id = await opened_run(browser)
+    await go_to(browser, f"services/runs/{run_id}")
+    await browser.sees("Now: ", RUN_TIMEOUT_SECONDS)
     await browser.click("Stop")
+    await browser.click("Stop all")
     run = await finished_suite_run(system, run_id)
     await browser.sees("It was stopped before its end")
     assert {cell["position"]["service"] for cell in run["cells"]} == {"orders"}
-    assert "storefront" not in {part["service"] for part in run["untested"]}, "an excluded service is known"
-    browser.forget_failed_requests()
+    assert "storefront" not in {part["service"] for part in run["untested"]}, "a skipped service is not untested"
+    second_run = await finished_suite_run(system, second_id)
+    assert (second_run["stopReason"], second_run["counts"]["refreshed"]) == ("cancelled", 0)
+
+
+async def test_what_is_untested_can_be_added(
+    cluster: Cluster, system: PeerProcess, browser: Browser, link: ConsoleLinkFactory, tmp_path: Path
+) -> None:
+    system.post("/api/v1/suites", {"document": suite_document({"services": {"orders": {"dependencies": "stock"}}})}, 60)
+    await browser.open(link(cluster))
+    await go_to(browser, "services/suites/weekly/edit")
+    await browser.until("document.querySelector('.untested')?.innerText.includes('storefront')")
+    await toggle(browser, "storefront")
+    await browser.sees("will give faults to orders, storefront, in about")
+
+    await toggle(browser, "orders")
+    await browser.sees("It still gets faults as a dependency of storefront")
+    await browser.click("Never touch orders")
+    await browser.sees("Nothing would get faults")
+
+    with service_chain(tmp_path, ["search", "index"]):
+        await type_into(browser, "seconds", "1")
+        await browser.press("Enter")
+        await browser.until("document.querySelector('.untested')?.innerText.includes('search')")
+        await browser.click("Add all")
+        await browser.until("!document.querySelector('.untested')")
+        await save_suite(browser)
+    spec = system.get("/api/v1/suites/weekly/document")["document"]["spec"]
+    assert spec["services"]["search"] == {"dependencies": ["index"]}
+    assert spec["services"]["storefront"] == {"dependencies": ["orders"]}
+    assert (spec["never"], spec["skip"]) == (["orders"], [{"service": "orders"}])
 
 
 async def test_one_call_is_tested_from_the_map(
@@ -106,5 +146,5 @@ async def test_one_call_is_tested_from_the_map(
     run = await finished_suite_run(system, run_id)
     calls = {(cell["position"]["service"], cell["position"]["dependency"]) for cell in run["cells"]}
     assert calls == {("storefront", "orders")}
-    assert not run["coversSystem"]
+    assert run["untested"] == []
     assert system.get("/api/v1/suites")["suites"] == []

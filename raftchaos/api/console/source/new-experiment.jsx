@@ -3,7 +3,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { encodePath, post, usePostOnce } from "./api.js";
 import { isEmptyDraft, loadDraft, newDraft, saveDraft } from "./draft.js";
 import { PEER, useQuery } from "./live.js";
-import { ActionButton, ApiMessage, Card, PageTitle, ProblemAlert, StateBadge, TextWithCode } from "./components.jsx";
+import { ActionButton, Card, PageTitle, ProblemAlert, StateBadge, TextWithCode } from "./components.jsx";
 import { reachableNames, requestFromNodes } from "./peers.js";
 import { useHasRole } from "./session.js";
 import { formatCount, formatDuration, formatNames, formatNumber, formatParameters } from "./format.js";

@@ -1,0 +1,173 @@
+"""The page of a saved suite, and its problems on the overview, in a real browser. None of the services runs."""
+
+import asyncio
+import json
+import time
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from raftchaos.client.messages.suites import SuiteRunRow
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.cells import (
+    CellFigures,
+    CellOutcome,
+    CellPosition,
+    FaultKind,
+    Figure,
+    MatrixCell,
+    Weakening,
+)
+from raftchaos.experiments.suites import SuiteRunStatus
+from raftchaos.suites.report.summary import summarize
+from raftchaos.suites.runs.matrix import count_cells
+from tests.support.console import (
+    ConsoleLinkFactory,
+    check_layout,
+    choose,
+    finished_suite_run,
+    go_to,
+    save_suite,
+    suite_document,
+    table_rows,
+    toggle,
+    type_into,
+)
+from tests.support.processes.browser_driver import Browser
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
+
+pytestmark = [pytest.mark.release, pytest.mark.loopback_only, pytest.mark.timeout(400)]
+
+DAY_MS = 86_400_000
+SMALL_SPEC = {"services": {"shop": {"dependencies": ["redis"]}}}
+
+
+@pytest.fixture
+def lone_peer(cluster: Cluster) -> PeerProcess:
+    cluster.start(1)
+    cluster.wait_ready()
+    return cluster["node-1"]
+
+
+async def save_and_run(peer: PeerProcess, spec: dict[str, Any]) -> Any:
+    peer.post("/api/v1/suites", {"document": suite_document(spec)}, 60)
+    peer.post("/api/v1/suites/weekly/start", {"id": "first"}, 60)
+    return await finished_suite_run(peer, "first")
+
+
+def aged_results() -> dict[str, Any]:
+    """Return the fields of a matrix whose history would take a cluster weeks to make."""
+
+    def cell(fault: FaultKind, **fields: Any) -> MatrixCell:
+        passed = {"outcome": CellOutcome.SURVIVED, "verdict": Verdict.PASSED}
+        return MatrixCell(position=CellPosition("shop", "redis", fault), experiment=fault, **{**passed, **fields})
+
+    usual = CellFigures(recovery_ms=1000)
+    weakening = Weakening(worse=(Figure.RECOVERY,), usual=usual, is_confirmed=True, is_new=True)
+    cells = [
+        cell(FaultKind.SLOW, is_carried_over=True, age_ms=3 * DAY_MS),
+        cell(FaultKind.ERRORS, is_carried_over=True, is_outdated=True, age_ms=40 * DAY_MS),
+        cell(FaultKind.SHORT_OUTAGE, outcome=CellOutcome.NOT_TESTED, verdict=None),
+        cell(FaultKind.DOWN, outcome=CellOutcome.DEGRADED, figures=CellFigures(recovery_ms=9000), weakening=weakening),
+    ]
+    counts = count_cells(cells, 0)
+    row = SuiteRunRow(
+        id="first",
+        suite="weekly",
+        status=SuiteRunStatus.FINISHED,
+        stop_reason=None,
+        submitted_ms=1,
+        ended_ms=2,
+        counts=counts,
+        exit_code=4,
+    )
+    fields = {"cells": cells, "counts": counts, "summary": summarize(row, cells), "untested": [], "gone": []}
+    return dict(msgspec.to_builtins(fields))
+
+
+async def test_old_and_weaker_results_stand_out(
+    cluster: Cluster, lone_peer: PeerProcess, browser: Browser, link: ConsoleLinkFactory, packages: Path
+) -> None:
+    run = await save_and_run(lone_peer, SMALL_SPEC)
+    await browser.open(link(cluster))
+    await browser.sees("Peers that can fail")
+    response = json.dumps({"matrix": {**run, **aged_results()}})
+    await browser.value(
+        "{ const fetchFromPeer = fetch; window.fetch = async (url, options) =>"
+        f" url.endsWith('/weekly/matrix') ? Response.json({response}) : fetchFromPeer(url, options); }}"
+    )
+    await go_to(browser, "services/suites/weekly")
+    await browser.sees("100\N{NO-BREAK SPACE}% of the applicable cells passed")
+    figures = "[...document.querySelectorAll('%s dl > div')].map((figure) => figure.textContent)"
+    assert await browser.value(figures % ".verdict.doubt .counts >") == ["Passed2", "Weaker than before1"]
+    assert await browser.value(figures % ".apart") == ["Not run1", "Outdated1"]
+    (row,) = await table_rows(browser, "Cells")
+    assert (row["slow"], row["errors"]) == ("survived, 3 d ago", "outdated, 40 d ago")
+    assert await browser.value("document.querySelector('.cells .doubt').innerText") == "recovered, weaker"
+    assert [change["Change"] for change in await table_rows(browser, "Changes")] == ["weaker"]
+    await check_layout(browser, packages)
+
+
+async def test_fifty_services_with_two_thousand_cells(
+    cluster: Cluster, lone_peer: PeerProcess, browser: Browser, link: ConsoleLinkFactory
+) -> None:
+    sample = lone_peer.post("/api/v1/suite-plans", {"document": suite_document(SMALL_SPEC)}, 60)
+    dependencies = [f"store-{number}" for number in range(40 // len(sample["cells"]))]
+    services = {f"service-{number}": {"dependencies": dependencies} for number in range(50)}
+    run = await save_and_run(lone_peer, {"services": services})
+    assert len(run["cells"]) > 1900
+    await browser.open(link(cluster))
+    await go_to(browser, "services/suites/weekly")
+    await browser.sees("Dependencies against events")
+    assert len(await table_rows(browser, "Cells")) == 25
+    await browser.value("document.querySelector('.cells .more').click()")
+    await browser.until("document.querySelectorAll('.cells tbody tr').length === 50")
+    await type_into(browser, "search", "service-49 store-3")
+    assert [(row["Service"], row["Dependency"]) for row in await table_rows(browser, "Cells")] == [
+        ("service-49", "store-3")
+    ]
+    await choose(browser, "cells", "Failed")
+    await browser.sees("No cell matches")
+
+    await browser.click("Edit")
+    await browser.sees(f"{len(run['cells']):,} experiments will give faults")
+    started = time.monotonic()
+    await type_into(browser, "window", "600.000000")
+    assert time.monotonic() - started < 10, "a key takes less than a second, even on a busy machine"
+    await browser.sees("runs to test them all")
+    await type_into(browser, "search", "service-49")
+    await toggle(browser, "service-49 → store-3")
+    await save_suite(browser)
+    assert lone_peer.get("/api/v1/suites/weekly", 30)["cellCount"] == len(run["cells"]) - len(sample["cells"])
+
+
+async def test_the_overview_shows_a_run_that_tested_nothing_and_an_expired_owner(
+    cluster: Cluster, lone_peer: PeerProcess, browser: Browser, link: ConsoleLinkFactory, packages: Path
+) -> None:
+    token = lone_peer.post("/api/v1/tokens", {"name": "colleague", "role": "operator", "ttlSeconds": 20})["token"]
+    await browser.open(f"https://127.0.0.1:{lone_peer.api}/")
+    request = {
+        "method": "POST",
+        "headers": {"Authorization": f"Bearer {token.partition('@')[0]}", "Content-Type": "application/json"},
+        "body": json.dumps({"document": suite_document({**SMALL_SPEC, "schedule": "0 3 29 2 *"})}),
+    }
+    assert await browser.value(f"fetch('/api/v1/suites', {json.dumps(request)}).then((reply) => reply.status)") == 201
+    browser.forget_failed_requests()
+    lone_peer.post("/api/v1/suites/weekly/start", {"id": "first"}, 60)
+    await finished_suite_run(lone_peer, "first")
+    await asyncio.to_thread(
+        wait_until, lambda: lone_peer.get("/api/v1/tokens")["tokens"][0]["expired"], 60, "the token has expired", 0.5
+    )
+
+    await browser.open(link(cluster))
+    (problem,) = lone_peer.status()["problems"]
+    assert problem["facts"]["kind"] == "nothingTested"
+    await browser.sees(problem["summary"])
+    await browser.sees("It owns the suite weekly")
+    await check_layout(browser, packages)
+    await browser.click("Open the run")
+    await browser.until("location.hash === '#/services/runs/first'")
+    await browser.click("Open the suite")
+    await browser.sees(problem["summary"])
