@@ -68,6 +68,13 @@ async def toggle(browser: Browser, label: str) -> None:
     await browser.press(" ")
 
 
+async def check_fit(browser: Browser) -> None:
+    """Assert that the page fits a phone and a desktop. Unlike `check_layout`, this needs no network."""
+    for pixels in (375, 1280):
+        await browser.width(pixels)
+        await browser.until(f"document.documentElement.scrollWidth <= {pixels}")
+
+
 async def check_layout(browser: Browser, packages: Path) -> None:
     """Assert that the page is accessible, and fits a phone and a desktop. `packages` is the fixture of that name."""
     await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")

@@ -9,7 +9,7 @@ import yaml
 
 from tests.support.console import (
     ConsoleLinkFactory,
-    check_layout,
+    check_fit,
     choose,
     go_to,
     save_suite,
@@ -70,9 +70,7 @@ async def sees_error_at(browser: Browser, field: str, words: str) -> None:
     assert "raftchaos validate" not in await browser.value("document.body.innerText")
 
 
-async def test_an_edit_changes_only_its_fields_and_keeps_a_suspension(
-    editing: PeerProcess, browser: Browser, packages: Path
-) -> None:
+async def test_an_edit_changes_only_its_fields_and_keeps_a_suspension(editing: PeerProcess, browser: Browser) -> None:
     editing.post("/api/v1/suites/weekly/suspend", {})
     original = saved_spec(editing)
     assert original["savedExperiments"] == ["test-parallel"]
@@ -96,7 +94,7 @@ async def test_an_edit_changes_only_its_fields_and_keeps_a_suspension(
     await browser.press("Enter")
     await browser.sees("slow (accepted)")
     await browser.sees("Its schedule is suspended, and saving does not change that")
-    await check_layout(browser, packages)
+    await check_fit(browser)
     await save_suite(browser)
 
     assert saved_spec(editing) == {

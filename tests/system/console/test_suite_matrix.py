@@ -3,7 +3,6 @@
 import asyncio
 import json
 import time
-from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -25,7 +24,7 @@ from raftchaos.suites.report.summary import summarize
 from raftchaos.suites.runs.matrix import count_cells
 from tests.support.console import (
     ConsoleLinkFactory,
-    check_layout,
+    check_fit,
     choose,
     finished_suite_run,
     go_to,
@@ -41,7 +40,7 @@ from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_un
 pytestmark = [pytest.mark.release, pytest.mark.loopback_only, pytest.mark.timeout(400)]
 
 DAY_MS = 86_400_000
-SMALL_SPEC = {"services": {"shop": {"dependencies": ["redis"]}}}
+SMALL_SPEC = {"services": {"wishlist": {"dependencies": ["wishlist-store"]}}}
 
 
 @pytest.fixture
@@ -62,7 +61,9 @@ def aged_results() -> dict[str, Any]:
 
     def cell(fault: FaultKind, **fields: Any) -> MatrixCell:
         passed = {"outcome": CellOutcome.SURVIVED, "verdict": Verdict.PASSED}
-        return MatrixCell(position=CellPosition("shop", "redis", fault), experiment=fault, **{**passed, **fields})
+        return MatrixCell(
+            position=CellPosition("wishlist", "wishlist-store", fault), experiment=fault, **{**passed, **fields}
+        )
 
     usual = CellFigures(recovery_ms=1000)
     weakening = Weakening(worse=(Figure.RECOVERY,), usual=usual, is_confirmed=True, is_new=True)
@@ -88,7 +89,7 @@ def aged_results() -> dict[str, Any]:
 
 
 async def test_old_and_weaker_results_stand_out(
-    cluster: Cluster, lone_peer: PeerProcess, browser: Browser, link: ConsoleLinkFactory, packages: Path
+    cluster: Cluster, lone_peer: PeerProcess, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
     run = await save_and_run(lone_peer, SMALL_SPEC)
     await browser.open(link(cluster))
@@ -107,7 +108,7 @@ async def test_old_and_weaker_results_stand_out(
     assert (row["slow"], row["errors"]) == ("survived, 3 d ago", "outdated, 40 d ago")
     assert await browser.value("document.querySelector('.cells .doubt').innerText") == "recovered, weaker"
     assert [change["Change"] for change in await table_rows(browser, "Changes")] == ["weaker"]
-    await check_layout(browser, packages)
+    await check_fit(browser)
 
 
 async def test_fifty_services_with_two_thousand_cells(
@@ -144,7 +145,7 @@ async def test_fifty_services_with_two_thousand_cells(
 
 
 async def test_the_overview_shows_a_run_that_tested_nothing_and_an_expired_owner(
-    cluster: Cluster, lone_peer: PeerProcess, browser: Browser, link: ConsoleLinkFactory, packages: Path
+    cluster: Cluster, lone_peer: PeerProcess, browser: Browser, link: ConsoleLinkFactory
 ) -> None:
     token = lone_peer.post("/api/v1/tokens", {"name": "colleague", "role": "operator", "ttlSeconds": 20})["token"]
     await browser.open(f"https://127.0.0.1:{lone_peer.api}/")
@@ -166,7 +167,7 @@ async def test_the_overview_shows_a_run_that_tested_nothing_and_an_expired_owner
     assert problem["facts"]["kind"] == "nothingTested"
     await browser.sees(problem["summary"])
     await browser.sees("It owns the suite weekly")
-    await check_layout(browser, packages)
+    await check_fit(browser)
     await browser.click("Open the run")
     await browser.until("location.hash === '#/services/runs/first'")
     await browser.click("Open the suite")

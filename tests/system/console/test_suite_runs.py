@@ -136,6 +136,8 @@ async def test_a_failed_cell_is_accepted_and_skipped(
     assert saved_spec() == {**original, "accepted": [{**cell, "reason": "Prices are essential."}]}
 
     await browser.click("Change that")
+    await browser.sees("errors (handwritten, accepted)")
+    await check_layout(browser, packages)
     await browser.click("Remove")
     await toggle(browser, f"{HOSTILE} → prices")
     await browser.sees("1 experiment will give faults to basket")

@@ -4,6 +4,8 @@ import { Document, LineCounter, isMap, isNode, isScalar, isSeq, parseDocument, v
 // Words such as `no` get quotes, since some readers take them for booleans.
 const DOCUMENT_OPTIONS = { compat: "yaml-1.1", aliasDuplicateObjects: false, logLevel: "error" };
 const TEXT_OPTIONS = { lineWidth: 110, flowCollectionPadding: false };
+// A key whose list has its dashes right below it.
+const UNINDENTED_LIST = /^( *)\w+:\n\1- /m;
 
 const isObject = (value) => value !== null && typeof value === "object" && !Array.isArray(value);
 
@@ -65,7 +67,7 @@ export function readYaml(text) {
 export function rewriteYaml(text, value) {
   const document = parseDocument(text, DOCUMENT_OPTIONS);
   document.contents = reconcile(document, document.contents, value);
-  return document.toString(TEXT_OPTIONS);
+  return document.toString({ ...TEXT_OPTIONS, indentSeq: !UNINDENTED_LIST.test(text) });
 }
 
 /** Return a node for `value`, which reuses as much of `node` as it can. */
