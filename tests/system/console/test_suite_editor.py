@@ -84,7 +84,7 @@ async def test_an_edit_changes_only_its_fields_and_keeps_a_suspension(editing: P
     await type_into(browser, "window", "120")
     await type_into(browser, "never", "ngnix")
     await browser.press("Enter")
-    await browser.sees("Nothing named ngnix has been seen")
+    await browser.sees("Never seen running: ngnix")
     await browser.value("document.forms.accepted.service.focus()")
     await browser.type("nginx")
     await browser.value("document.forms.accepted.event.value = 'slow'; document.forms.accepted.reason.focus()")
@@ -147,7 +147,7 @@ async def test_the_form_and_the_yaml_edit_one_text(editing: PeerProcess, browser
         f"# Ask before you change this.\n{yaml.safe_dump(suite_document(SPEC))}  never: [billing] # It takes money.\n"
     )
     await write_yaml(browser, text)
-    await browser.sees("Nothing named billing has been seen")
+    await browser.sees("Never seen running: billing")
     await toggle(browser, "nginx")
     await browser.sees("will give faults to shop, in about")
     await browser.call("Page.reload")

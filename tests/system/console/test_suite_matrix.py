@@ -167,6 +167,7 @@ async def test_the_overview_shows_a_run_that_tested_nothing_and_an_expired_owner
     assert problem["facts"]["kind"] == "nothingTested"
     await browser.sees(problem["summary"])
     await browser.sees("It owns the suite weekly")
+    await browser.until("document.querySelector('.upcoming')?.innerText.includes('Suite weekly')")
     await check_fit(browser)
     await browser.click("Open the run")
     await browser.until("location.hash === '#/services/runs/first'")

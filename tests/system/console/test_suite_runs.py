@@ -18,7 +18,7 @@ from tests.support.console import (
     type_into,
 )
 from tests.support.processes.browser_driver import Browser
-from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage
+from tests.support.processes.cluster_driver import Cluster, Shop, orchestration, outage, wait_until
 from tests.support.services.service_chain import service_chain
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
@@ -152,3 +152,25 @@ async def test_a_failed_cell_is_accepted_and_skipped(
     await browser.sees("The suite skips this cell")
     assert saved_spec() == {**original, "skip": [cell]}
     assert not await browser.value("window.hacked")
+
+
+async def test_the_overview_shows_a_service_that_was_left_broken(
+    cluster: Cluster, shop: Shop, browser: Browser, link: ConsoleLinkFactory, packages: Path, tmp_path: Path
+) -> None:
+    await asyncio.to_thread(shop.start, 1)
+    peer = cluster["node-1"]
+    with service_chain(tmp_path, ["basket"]) as (port,):
+        parameters = {"url": f"http://127.0.0.1:{port}/"}
+        probe = {"name": "page", "type": "http", "parameters": parameters, "during": ["before", "after"]}
+        document = orchestration("parallel", [outage("down", 8)], steadyState=[{**probe, "timeoutSeconds": 10}])
+        document["metadata"]["annotations"] = CellPosition("basket", "prices", FaultKind.DOWN).to_annotations()
+        task = cluster.submit(document)
+        await asyncio.to_thread(wait_until, peer.injected_faults, 60, "the fault is active")
+    await asyncio.to_thread(cluster.wait_task, task, 300)
+    await browser.open(link(cluster))
+    await browser.until("document.querySelector('.attention .bad')?.innerText.includes('basket')")
+    await check_layout(browser, packages)
+    await browser.click("It is repaired…")
+    await browser.click("It works")
+    await browser.until("!document.querySelector('.attention')")
+    assert "problems" not in peer.status()

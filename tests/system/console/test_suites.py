@@ -88,9 +88,8 @@ async def test_a_suite_holds_only_what_was_accepted(
     await browser.click("Queue a second run")
     second_id = await opened_run(browser)
     await go_to(browser, f"services/runs/{run_id}")
-    await browser.sees("Now: ", RUN_TIMEOUT_SECONDS)
+    await browser.sees("This suite has 1 waiting run")
     await browser.click("Stop")
-    await browser.click("Stop all")
     run = await finished_suite_run(system, run_id)
     await browser.sees("It was stopped before its end")
     assert {cell["position"]["service"] for cell in run["cells"]} == {"orders"}

@@ -21,6 +21,7 @@ export function Overview({ status, connectionProblem }) {
   const { data: clusterStatus, problem: statusProblem } = useClusterStatus(status);
   const { data: taskList, problem: tasksProblem } = useQuery(`/tasks?limit=${RECENT_TASKS}`);
   const { data: scheduleList, problem: schedulesProblem } = useQuery("/schedules", { seconds: 30 });
+  const { data: suiteList } = useQuery("/suites", { seconds: 60, events: false });
   if (!status) return <Loading problem={connectionProblem} />;
   const isUnknown = Boolean(connectionProblem ?? statusProblem);
   const running = taskList?.tasks.filter((task) => !hasEnded(task)) ?? [];
@@ -40,7 +41,7 @@ export function Overview({ status, connectionProblem }) {
       {clusterStatus && !isUnknown && <NextLimits status={clusterStatus} />}
       <Card title="Scheduled" aside={<a href="#/schedules">All schedules</a>}>
         {scheduleList ? (
-          <UpcomingSchedules schedules={scheduleList.schedules} />
+          <UpcomingSchedules schedules={[...scheduleList.schedules, ...schedulesOfSuites(suiteList)]} />
         ) : (
           <Loading problem={schedulesProblem} />
         )}
@@ -232,6 +233,9 @@ function describeNode(node, status) {
   if (state !== "active") tone = "down";
   return { tone, description: remarks.filter(Boolean).join(", "), score };
 }
+
+const schedulesOfSuites = (suiteList) =>
+  suiteList?.suites.flatMap(({ name, schedule }) => (schedule ? { ...schedule, name: `Suite ${name}` } : [])) ?? [];
 
 function UpcomingSchedules({ schedules }) {
   const upcoming = schedules

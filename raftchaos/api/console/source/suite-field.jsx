@@ -1,7 +1,10 @@
 // The inputs of the suite editor, each with the problems that the cluster has found in its field.
 import { useId, useState } from "preact/hooks";
-import { ApiMessage, TextWithCode } from "./components.jsx";
+import { ApiMessage } from "./components.jsx";
+import { formatNames } from "./format.js";
 import { asText } from "./suite-document.js";
+
+const MAX_UNKNOWN_NAMES = 8;
 
 /** The messages of some problems. */
 export const FieldProblems = ({ problems, id }) =>
@@ -42,13 +45,17 @@ export function ValueInput({ value, onChange, parse = (text) => text, format = a
   return <input {...attributes} value={text} onInput={handleInput} />;
 }
 
-/** A warning for each name in these fields of the spec that stands for nothing. */
-export const UnknownNames = ({ plan, fields }) =>
-  (plan?.unknownNames ?? [])
-    .filter(({ field }) => fields.includes(field))
-    .map(({ name, field, suggestion }) => (
-      <p key={`${field} ${name}`} class="notice">
-        Nothing named <strong>{name}</strong> has been seen.{" "}
-        <TextWithCode text={suggestion ? `Did you mean \`${suggestion}\`?` : "Check its spelling."} />
-      </p>
-    ));
+/** A warning about the names in these fields of the spec that stand for nothing. */
+export function UnknownNames({ plan, fields }) {
+  const entries = (plan?.unknownNames ?? []).filter(({ field }) => fields.includes(field));
+  if (!entries.length) return null;
+  // A likely misspelling must not be cut off the end of a long list.
+  const names = entries
+    .toSorted((a, b) => Boolean(b.suggestion) - Boolean(a.suggestion))
+    .map(({ name, suggestion }) => (suggestion ? `${name} (did you mean ${suggestion}?)` : name));
+  return (
+    <p class="notice">
+      <strong>Never seen running:</strong> {formatNames([...new Set(names)], MAX_UNKNOWN_NAMES)}. Check the spelling.
+    </p>
+  );
+}

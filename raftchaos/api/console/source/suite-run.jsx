@@ -1,5 +1,5 @@
 // The page of one suite run: its progress, its summary and its table. All results come judged from the API.
-import { downloadPage, encodePath, post } from "./api.js";
+import { downloadPage, encodePath, post, request } from "./api.js";
 import { ActionButton, ApiMessage, Card, Loading, PageTitle, RelativeTime, StateBadge, Table } from "./components.jsx";
 import { camelCaseToWords, formatCount, formatDate, formatEstimate } from "./format.js";
 import { PEER, useQuery } from "./live.js";
@@ -59,9 +59,7 @@ export function SuiteRun({ id, status }) {
   const isSaved = Boolean(saved?.suites.some((suite) => suite.name === run.suite));
   const actions = (
     <>
-      {isOperator && ["pending", "running"].includes(run.status) && (
-        <StopButton run={run} unfinishedRuns={status?.suiteRuns ?? []} />
-      )}
+      {isOperator && ["pending", "running"].includes(run.status) && <StopButton run={run} />}
       {isSaved && (
         <a class="button" href={suiteAddress(run.suite)}>
           Open the suite
@@ -70,6 +68,8 @@ export function SuiteRun({ id, status }) {
       <DownloadButton run={run} class={run.progress ? "" : "primary"} />
     </>
   );
+  const unfinishedIds = (status?.suiteRuns ?? []).filter(({ suite }) => suite === run.suite).map((other) => other.id);
+  const waitingCount = unfinishedIds[0] === id ? unfinishedIds.length - 1 : 0;
   const starter = run.isScheduled ? "its schedule" : run.submittedBy;
   return (
     <>
@@ -80,6 +80,9 @@ export function SuiteRun({ id, status }) {
         Suite {run.suite}
       </PageTitle>
       <Outcome run={run} />
+      {waitingCount > 0 && (
+        <p class="notice">This suite has {formatCount(waitingCount, "waiting run")}, which Stop would end too.</p>
+      )}
       <Results run={run} isEditable={isOperator && isSaved} statedReason={leadingRefusal(run)} />
       {!run.hasDetails && <p class="none">The cluster has kept only the counts of this run.</p>}
       <OtherTasks run={run} />
@@ -89,23 +92,19 @@ export function SuiteRun({ id, status }) {
 }
 
 /** A button that stops a run. The runs of its suite that wait behind it would go on with the faults, so they stop too. */
-function StopButton({ run, unfinishedRuns }) {
-  const runsOfSuite = unfinishedRuns.filter((other) => other.suite === run.suite).map((other) => other.id);
-  const laterIds = runsOfSuite[0] === run.id ? runsOfSuite.slice(1) : [];
+function StopButton({ run }) {
   const stop = async () => {
-    for (const id of [...laterIds, run.id])
+    const { runs } = await request(encodePath`/suite-runs?suite=${run.suite}`);
+    for (const id of [...runsWaitingFor(run, runs), run.id])
       await post(encodePath`/suite-runs/${id}/cancel`, { reason: "in the console" });
   };
-  const confirmation = {
-    title: `Stop all runs of ${run.suite}?`,
-    text: `This also stops ${formatCount(laterIds.length, "waiting run")}, which would otherwise begin next.`,
-    confirmLabel: "Stop all",
-  };
-  return (
-    <ActionButton perform={stop} confirmation={laterIds.length ? confirmation : undefined}>
-      Stop
-    </ActionButton>
-  );
+  return <ActionButton perform={stop}>Stop</ActionButton>;
+}
+
+/** Return the IDs of the other unfinished runs of a suite, if it is this one's turn. `runs` has the newest first. */
+function runsWaitingFor(run, runs) {
+  const ids = runs.filter((other) => other.exitCode === null).map((other) => other.id);
+  return ids.at(-1) === run.id ? ids.slice(0, -1) : [];
 }
 
 /** Return the first reason for a refusal in a run that has ended without testing a cell. */
