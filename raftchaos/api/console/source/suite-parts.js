@@ -73,18 +73,20 @@ export function listParts(document, { plan, plannedDocument }, system) {
   // Only the cluster knows which dependencies belong to a host in `never`.
   const protectedLinks = (plan?.leftOutEvents ?? []).filter(({ reason, event }) => reason === "never" && !event);
   const protectedKeys = new Set(protectedLinks.map(({ service, dependency }) => keyOf(service, dependency)));
-  const stateOf = ({ service, dependency, listedName }, hasCells) => {
+  const untestedServices = new Set(plan?.untested.filter((part) => !part.dependency).map((part) => part.service));
+  const stateOf = ({ service, dependency, listedName }, isCovered) => {
     if (never.has(dependency ?? service) || protectedKeys.has(keyOf(service, dependency))) return "never";
     if (dependency && skipped.has(keyOf(null, dependency))) return "skippedByRule";
     if (skipped.has(keyOf(service, dependency))) return "skipped";
-    return listedName !== undefined || hasCells ? "tested" : "untested";
+    return listedName !== undefined || isCovered ? "tested" : "untested";
   };
   return [...services.values()]
     .map((part) => {
       const links = [...part.links.values()].map((link) => ({ ...link, state: stateOf(link, link.cells.length > 0) }));
-      const hasCells = [part, ...links].some(({ cells }) => cells.length);
+      // A service whose handwritten cells are all skipped has no cells left, but is still part of the suite.
+      const isCovered = part.cells.length > 0 || (links.length > 0 && !untestedServices.has(part.service));
       links.sort((a, b) => compareNames(a.dependency, b.dependency));
-      return { ...part, links, state: stateOf(part, hasCells) };
+      return { ...part, links, state: stateOf(part, isCovered) };
     })
     .sort((a, b) => compareNames(a.service, b.service));
 }
