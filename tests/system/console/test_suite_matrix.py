@@ -117,12 +117,17 @@ async def test_fifty_services_with_two_thousand_cells(
     sample = lone_peer.post("/api/v1/suite-plans", {"document": suite_document(SMALL_SPEC)}, 60)
     dependencies = [f"store-{number}" for number in range(40 // len(sample["cells"]))]
     services = {f"service-{number}": {"dependencies": dependencies} for number in range(50)}
-    run = await save_and_run(lone_peer, {"services": services})
+    lone_peer.post("/api/v1/suites", {"document": suite_document({"services": services})}, 60)
+    lone_peer.post("/api/v1/suites/weekly/start", {"id": "first"}, 60)
+    lone_peer.post("/api/v1/suite-runs/first/cancel", {}, 60)
+    await finished_suite_run(lone_peer, "first")
+    run = lone_peer.get("/api/v1/suites/weekly/matrix", 60)["matrix"]
     assert len(run["cells"]) > 1900
     await browser.open(link(cluster))
     await go_to(browser, "services/suites/weekly")
     await browser.sees("Dependencies against events")
     assert len(await table_rows(browser, "Cells")) == 25
+    await check_fit(browser)
     await browser.value("document.querySelector('.cells .more').click()")
     await browser.until("document.querySelectorAll('.cells tbody tr').length === 50")
     await type_into(browser, "search", "service-49 store-3")
@@ -138,6 +143,7 @@ async def test_fifty_services_with_two_thousand_cells(
     await type_into(browser, "window", "600.000000")
     assert time.monotonic() - started < 10, "a key takes less than a second, even on a busy machine"
     await browser.sees("runs to test them all")
+    await check_fit(browser)
     await type_into(browser, "search", "service-49")
     await toggle(browser, "service-49 → store-3")
     await save_suite(browser)
