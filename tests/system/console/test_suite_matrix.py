@@ -2,7 +2,6 @@
 
 import asyncio
 import json
-import time
 from typing import Any
 
 import msgspec
@@ -40,6 +39,7 @@ from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_un
 pytestmark = [pytest.mark.release, pytest.mark.loopback_only, pytest.mark.timeout(400)]
 
 DAY_MS = 86_400_000
+MAX_CPU_SECONDS_PER_KEY = 0.2
 SMALL_SPEC = {"services": {"wishlist": {"dependencies": ["wishlist-store"]}}}
 
 
@@ -139,9 +139,10 @@ async def test_fifty_services_with_two_thousand_cells(
 
     await browser.click("Edit")
     await browser.sees(f"{len(run['cells']):,} experiments will give faults")
-    started = time.monotonic()
+    await browser.call("Performance.enable", timeDomain="threadTicks")
     await type_into(browser, "window", "600.000000")
-    assert time.monotonic() - started < 10, "a key takes less than a second, even on a busy machine"
+    metrics = {metric["name"]: metric["value"] for metric in (await browser.call("Performance.getMetrics"))["metrics"]}
+    assert metrics["TaskDuration"] / len("600.000000") < MAX_CPU_SECONDS_PER_KEY
     await browser.sees("runs to test them all")
     await check_fit(browser)
     await type_into(browser, "search", "service-49")

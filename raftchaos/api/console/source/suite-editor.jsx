@@ -145,7 +145,9 @@ function Workspace({ name, yaml, draft, isEdited, isOvertaken, isSuspended, onCh
   useEffect(() => void watch(0).catch(() => {}), []);
   const planned = usePlan(parsed.value, system);
   const { plan } = planned;
-  const services = useMemo(() => listParts(document, planned, system), [document, plan, system]);
+  const spec = specOf(document);
+  const partsKey = JSON.stringify([spec.services, spec.never, spec.skip]);
+  const services = useMemo(() => listParts(document, planned, system), [partsKey, plan, system]);
 
   const { data: suiteList } = useQuery(!name && "/suites", { seconds: 30, events: false });
   const problems = useMemo(() => {
@@ -157,9 +159,12 @@ function Workspace({ name, yaml, draft, isEdited, isOvertaken, isSuspended, onCh
     });
   }, [parsed, planned.problems, suiteList]);
 
+  // The boxes of the services outlive a rendering, so their handlers must not use its props.
+  const latestProps = useRef(null);
+  latestProps.current = { onChangeText, text: draft.text, parsed };
   const edit = (change) =>
-    onChangeText((text) => {
-      const { value } = yaml.readYaml(text);
+    latestProps.current.onChangeText((text) => {
+      const { value } = text === latestProps.current.text ? latestProps.current.parsed : yaml.readYaml(text);
       return value ? yaml.rewriteYaml(text, change(value)) : text;
     });
   const addUntested = async () => {
@@ -174,6 +179,11 @@ function Workspace({ name, yaml, draft, isEdited, isOvertaken, isSuspended, onCh
   const refusal = problems.length ? null : refusalOf(plan);
   const isWindowRefused = refusal && plan.cells.length > 0 && plan.cells.length <= MAX_CELLS;
   const shared = { document, plan, problems, onEdit: edit };
+  // Drawing hundreds of boxes again for each key would make typing slow.
+  const serviceBoxes = useMemo(
+    () => <ServiceBoxes {...shared} services={services} system={system} onWatch={watch} onAddUntested={addUntested} />,
+    [services, planned.problems],
+  );
   return (
     <>
       {isOvertaken && (
@@ -185,10 +195,10 @@ function Workspace({ name, yaml, draft, isEdited, isOvertaken, isSuspended, onCh
       <div class="columns suite-editor">
         <fieldset class="suite-form" aria-label="The suite as a form" disabled={!parsed.value}>
           <Timing {...shared} hasFixedName={Boolean(name)} windowRefusal={isWindowRefused ? refusal : null} />
-          <ServiceBoxes {...shared} services={services} system={system} onWatch={watch} onAddUntested={addUntested} />
+          {serviceBoxes}
           <Card title="Side effects that you allow">
             <ConsentBoxes
-              allowed={asList(specOf(document).allow)}
+              allowed={asList(spec.allow)}
               onToggle={(consent) =>
                 edit((latest) => withList(latest, ["spec", "allow"], (allowed) => toggled(allowed, consent)))
               }
