@@ -97,7 +97,7 @@ async def _run_components(
         election = LeaderElection(server, clock, namespace, socket.gethostname(), error_log)
         is_leader = election.is_leader
         coroutines.append(election.run())
-    metrics.register_gauges(lambda: informer.resources, is_leader)
+    metrics.register_gauges(lambda: informer.resources, lambda: suite_informer.resources, is_leader)
     authorizer = ExperimentAuthorizer(server, settings.policy.protected_namespaces)
     if settings.listen:
         registrar = WebhookRegistrar(server, clock, error_log, settings.certificate)

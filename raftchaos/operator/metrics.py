@@ -1,7 +1,7 @@
 """The operator's Prometheus metrics."""
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Final
+from typing import Any, Final, Protocol
 
 from prometheus_client import CollectorRegistry, Counter, Histogram, disable_created_metrics, generate_latest
 from prometheus_client.core import GaugeMetricFamily
@@ -11,9 +11,18 @@ from raftchaos.common import limits
 from raftchaos.monitoring.metrics.catalog.metric import OTHER
 from raftchaos.monitoring.metrics.catalog.operator import DURATION_BUCKETS, ERROR_TYPES, EVENTS, METRICS
 from raftchaos.operator.reconcile import ExperimentResource
+from raftchaos.operator.suite_status import SuiteStatus
 
 _PREFIX: Final = "raftchaos_operator_"
 _METRICS_BY_NAME: Final = {metric.name: metric for metric in METRICS}
+
+
+class _Suite(Protocol):
+    """A ChaosSuite resource."""
+
+    @property
+    def status(self) -> SuiteStatus:
+        """The parsed `status` field."""
 
 
 class OperatorMetrics:
@@ -34,10 +43,13 @@ class OperatorMetrics:
             self._events.labels(event)
 
     def register_gauges(
-        self, experiments: Callable[[], Iterable[ExperimentResource]], is_leader: Callable[[], bool]
+        self,
+        experiments: Callable[[], Iterable[ExperimentResource]],
+        suites: Callable[[], Iterable[_Suite]],
+        is_leader: Callable[[], bool],
     ) -> None:
-        """Register the gauges. Their values are computed at each scrape by calling `experiments` and `is_leader`."""
-        self._registry.register(_GaugeCollector(experiments, is_leader))
+        """Register the gauges. Their values are computed at each scrape by calling these functions."""
+        self._registry.register(_GaugeCollector(experiments, suites, is_leader))
 
     def record_reconciliation(self, seconds: float) -> None:
         """Count one attempt to reconcile a resource, and record its duration."""
@@ -65,8 +77,14 @@ class OperatorMetrics:
 class _GaugeCollector(Collector):
     """Computes the gauges at each scrape, so that the series of an experiment disappear when it ends."""
 
-    def __init__(self, experiments: Callable[[], Iterable[ExperimentResource]], is_leader: Callable[[], bool]) -> None:
+    def __init__(
+        self,
+        experiments: Callable[[], Iterable[ExperimentResource]],
+        suites: Callable[[], Iterable[_Suite]],
+        is_leader: Callable[[], bool],
+    ) -> None:
         self._experiments = experiments
+        self._suites = suites
         self._is_leader = is_leader
 
     def collect(self) -> Iterator[GaugeMetricFamily]:
@@ -80,6 +98,7 @@ class _GaugeCollector(Collector):
         ]
         yield _gauge("leader", [((), self._is_leader())])
         yield _gauge("active_orchestrations", [((), len(active_resources))])
+        yield _gauge("refused_suites", [((), sum(suite.status.phase == "Refused" for suite in self._suites()))])
         yield _gauge(
             "orchestration_progress",
             [(resource.namespaced_name, (resource.status.progress or 0) / 100) for resource in newest_resources],

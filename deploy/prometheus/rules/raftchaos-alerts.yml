@@ -238,6 +238,14 @@ groups:
         annotations:
           summary: "Experiments that are applied to Kubernetes may wait: {{ $labels.job }} has not succeeded for minutes."
           runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaosoperatoridle
+      - alert: RaftchaosSuiteRefused
+        # The peers no longer have such a suite, so they cannot find it overdue.
+        expr: max by (job) (raftchaos_operator_refused_suites) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A ChaosSuite does not run, because {{ $labels.job }} has refused it."
+          runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaossuiterefused
       - alert: RaftchaosNotificationsPending
         expr: max by (job) (raftchaos_notifications_pending) > 0
         for: 10m

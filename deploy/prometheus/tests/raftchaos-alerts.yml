@@ -703,6 +703,20 @@ tests:
             exp_annotations:
               summary: "Experiments that are applied to Kubernetes may wait: o has not succeeded for minutes."
               runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaosoperatoridle
+  - name: the author of a suite loses a right
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_operator_refused_suites{job="o", instance="a"}', values: "0 1x14 0x5"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RaftchaosSuiteRefused, exp_alerts: []}
+      - eval_time: 12m
+        alertname: RaftchaosSuiteRefused
+        exp_alerts:
+          - exp_labels: {severity: warning, job: o}
+            exp_annotations:
+              summary: "A ChaosSuite does not run, because o has refused it."
+              runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaossuiterefused
+      - {eval_time: 18m, alertname: RaftchaosSuiteRefused, exp_alerts: []}
   - name: another operator takes over, and one try fails
     interval: 1m
     input_series:

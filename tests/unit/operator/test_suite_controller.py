@@ -399,3 +399,15 @@ def test_the_name_of_the_suite_ends_with_the_whole_uid(name: str) -> None:
     suite_name = SuiteResource({"metadata": {"name": name, "uid": UID}}).suite_name
     assert is_name(suite_name)
     assert suite_name.endswith(UID)
+
+
+async def test_a_suite_that_a_refusal_has_ended_shows_in_the_metrics(operator: Operator) -> None:
+    metrics = OperatorMetrics()
+    metrics.register_gauges(list, lambda: [SuiteResource(operator.resource)], lambda: True)
+    await operator.apply(planned({"web": None}))
+    assert b"raftchaos_operator_refused_suites 0.0" in metrics.render()
+    operator.resource["spec"]["description"] = "An edit while no webhook was running."
+    operator.resource["metadata"]["generation"] += 1
+    assert (await operator.reconcile()).status.phase == "Refused"
+    assert not operator.peers.saved
+    assert b"raftchaos_operator_refused_suites 1.0" in metrics.render()

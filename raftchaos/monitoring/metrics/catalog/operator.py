@@ -31,6 +31,12 @@ METRICS: Final = (
         "Experiments in Kubernetes that have not ended",
     ),
     Metric(
+        "raftchaos_operator_refused_suites",
+        "gauge",
+        "suites",
+        "Suites in Kubernetes that were refused, and so do not run",
+    ),
+    Metric(
         "raftchaos_operator_reconciliations_total",
         "counter",
         "attempts",
