@@ -29,6 +29,7 @@ class ScheduleCalls(ClientBase):
         scenarios: Sequence[Mapping[str, Any]] = (),
         impersonation: Impersonation | None = None,
         may_replace: bool = False,
+        name: str | None = None,
     ) -> ScheduleView:
         """Save the schedule that a document defines.
 
@@ -37,8 +38,9 @@ class ScheduleCalls(ClientBase):
             scenarios: The parsed `ChaosScenario` documents that `document` refers to.
             impersonation: The user on whose behalf the caller saves the schedule.
             may_replace: Whether it replaces a different schedule of the same name, instead of raising Conflict.
+            name: The name of the schedule, if that is not the experiment's.
         """
-        body = ScheduleBody(document, list(scenarios), impersonation, may_replace=may_replace)
+        body = ScheduleBody(document, list(scenarios), impersonation, may_replace=may_replace, name=name)
         return await self._post_document("/schedules", ScheduleView, body)
 
     async def schedules(self) -> tuple[ScheduleView, ...]:

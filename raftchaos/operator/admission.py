@@ -26,12 +26,22 @@ from raftchaos.operator.authorization import (
     hash_scenarios,
     parse_user_info,
 )
-from raftchaos.operator.documents import fetch_scenarios, format_refusal, to_document, to_suite_document
+from raftchaos.operator.documents import (
+    cell_annotations,
+    cell_of,
+    fetch_scenarios,
+    format_refusal,
+    to_document,
+    to_suite_document,
+)
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.validation import analyze_experiment, analyze_suite, check_policy, check_scenario
 
 _HTTP_UNPROCESSABLE: Final = 422
 _DEFERRED_CHECK_WARNING: Final = "the API server could not be queried, so the experiment will be checked when it starts"
+_NO_CELL_WARNING: Final = (
+    "the result goes to no cell: an annotation is invalid, or the service is not NAMESPACE/WORKLOAD in this namespace"
+)
 _DEFERRED_SUITE_CHECK_WARNING: Final = "the API server could not be queried, so your rights will be checked later"
 
 
@@ -111,7 +121,10 @@ class AdmissionWebhook:
             return {"allowed": True, "warnings": [_DEFERRED_CHECK_WARNING], **_patch_fields(patch)}
         if user is not None:
             patch += self._applied_by_patch(patched_manifest, user, analysis.namespaces, scenarios, key)
-        return {"allowed": True, "warnings": list(analysis.risks), **_patch_fields(patch)}
+        warnings = list(analysis.risks)
+        if cell_annotations(manifest) and cell_of(manifest) is None:
+            warnings.append(_NO_CELL_WARNING)
+        return {"allowed": True, "warnings": warnings, **_patch_fields(patch)}
 
     async def _check_suite(self, manifest: Json, name: str, user_info: Json, key: str) -> Json:
         """Check a ChaosSuite. The response's patch adds the applied-by annotation."""

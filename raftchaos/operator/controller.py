@@ -323,8 +323,10 @@ class ExperimentController:
             task = None
         except (InvalidDocument, Refused, UsageError) as error:
             now = self._clock.wall()
-            is_frozen = isinstance(error, Refused) and await self._is_frozen(now)
-            phase = ResourcePhase.SUBMITTING if is_frozen else ResourcePhase.REFUSED
+            is_temporary = isinstance(error, Refused) and (
+                "overlappingTask" in error.details or await self._is_frozen(now)
+            )
+            phase = ResourcePhase.SUBMITTING if is_temporary else ResourcePhase.REFUSED
             status = resource.status.updated(now, phase=phase, message=format_refusal(error))
             if status != resource.status:
                 resource = await self._write_status(resource, status)

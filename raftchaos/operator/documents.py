@@ -5,10 +5,12 @@ from typing import Any, Final
 
 from raftchaos.common.errors import ApiServerFailed, RaftchaosError
 from raftchaos.common.network.kubernetes import Json
+from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.spec.builtin_scenarios import BUILT_IN_SCENARIOS
 from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.experiments.spec.steps import iter_spec_entries
 from raftchaos.experiments.spec.targets import RESOURCE_ANNOTATION
+from raftchaos.experiments.validation.cell import CELL_ANNOTATIONS, usable_cell
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.policy import OperatorPolicy
@@ -28,6 +30,21 @@ def to_document(kind: str, manifest: Mapping[str, Any]) -> Json:
         "metadata": {"name": name, "namespace": metadata["namespace"], "annotations": {RESOURCE_ANNOTATION: "true"}},
         "spec": manifest["spec"],
     }
+
+
+def cell_annotations(manifest: Mapping[str, Any]) -> dict[str, str]:
+    """Return the annotations of a resource that describe a cell, whether or not they are valid."""
+    annotations = manifest["metadata"].get("annotations") or {}
+    return {name: annotations[name] for name in CELL_ANNOTATIONS if name in annotations}
+
+
+def cell_of(manifest: Mapping[str, Any]) -> CellDefinition | None:
+    """Return the cell of a ChaosOrchestration resource, if it names one of a workload in its own namespace.
+
+    No signature covers the annotations, so they count only where every editor of the resource has rights.
+    """
+    cell = usable_cell(cell_annotations(manifest))
+    return cell if cell is not None and cell.service.startswith(f"{manifest['metadata']['namespace']}/") else None
 
 
 def to_suite_document(manifest: Mapping[str, Any], policy: OperatorPolicy) -> Json:
@@ -87,7 +104,7 @@ def format_refusal(error: RaftchaosError) -> str:
 async def prepare_submission(
     server: ApiServerClient, manifest: Mapping[str, Any], policy: OperatorPolicy
 ) -> tuple[Json, list[Json]]:
-    """Return an experiment's document, with the policy's limits applied, and the scenarios that the experiment uses.
+    """Return an experiment's document, with its cell and the policy's limits, and the scenarios that it uses.
 
     Raises:
         InvalidDocument: The experiment violates the policy.
@@ -97,7 +114,10 @@ async def prepare_submission(
     name = manifest["metadata"]["name"]
     namespace = manifest["metadata"]["namespace"]
     await check_policy(namespace, policy, spec, namespace, name)
-    return to_document("ChaosOrchestration", {**manifest, "spec": spec}), await fetch_scenarios(server, manifest)
+    document = to_document("ChaosOrchestration", {**manifest, "spec": spec})
+    if cell_of(manifest) is not None:
+        document["metadata"]["annotations"] |= cell_annotations(manifest)
+    return document, await fetch_scenarios(server, manifest)
 
 
 def scenario_names(spec: Any) -> set[str]:

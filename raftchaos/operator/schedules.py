@@ -13,10 +13,11 @@ from raftchaos.common.errors import InvalidDocument, NotFound, Refused, UsageErr
 from raftchaos.common.verdict import Verdict
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
-from raftchaos.operator.documents import format_refusal, prepare_submission
+from raftchaos.operator.documents import cell_of, format_refusal, prepare_submission
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.reconcile import ExperimentResource
 from raftchaos.operator.status import ResourcePhase, ResourceStatus, format_timestamp
+from raftchaos.suites.judging.history import position_of
 from raftchaos.verdicts.results.tasks import TaskRow
 
 SCHEDULE_POLL_SECONDS: Final = 10.0
@@ -65,14 +66,9 @@ class ScheduleReconciler:
             if status.phase is ResourcePhase.SCHEDULED and status.observed_generation == generation:
                 schedule = await self._fetch_schedule(resource)
             if schedule is not None:
-                schedule = await self._take_ownership(schedule)
+                schedule = await self._take_ownership(await self._follow_cell(resource, schedule))
             else:
-                experiment, scenarios = await prepare_submission(self._server, resource.manifest, self._policy)
-                impersonation = await self._authorizer.authorize_start(resource.manifest, experiment, scenarios)
-                experiment["metadata"]["name"] = resource.schedule_name
-                schedule = await self._client.save_schedule(
-                    experiment, scenarios=scenarios, impersonation=impersonation, may_replace=True
-                )
+                schedule = await self._save(resource)
         except (InvalidDocument, Refused, UsageError) as error:
             refusal = format_refusal(error)
             if status.phase is ResourcePhase.SCHEDULED:
@@ -95,6 +91,28 @@ class ScheduleReconciler:
             start_time=format_timestamp(reported_firing.at_ms / 1000) if reported_firing else None,
             verdict=Verdict(concluded_firing.outcome) if concluded_firing else None,
         )
+
+    async def _save(self, resource: ExperimentResource) -> ScheduleView:
+        """Save a resource's schedule. An experiment with a cell keeps its name, which is part of its identity."""
+        experiment, scenarios = await prepare_submission(self._server, resource.manifest, self._policy)
+        impersonation = await self._authorizer.authorize_start(resource.manifest, experiment, scenarios)
+        if cell_of(resource.manifest) is None:
+            experiment["metadata"]["name"] = resource.schedule_name
+        return await self._client.save_schedule(
+            experiment, scenarios=scenarios, impersonation=impersonation, may_replace=True, name=resource.schedule_name
+        )
+
+    async def _follow_cell(self, resource: ExperimentResource, schedule: ScheduleView) -> ScheduleView:
+        """Save a schedule again if the annotations of its cell have changed, which does not raise the generation.
+
+        A suspended schedule waits, because saving would resume it. One that could not be saved now stays as it is.
+        """
+        cell = cell_of(resource.manifest)
+        wanted = (None, None) if cell is None else (position_of(cell), cell.acceptance)
+        if not schedule.suspended and wanted != (schedule.cell, schedule.acceptance):
+            with suppress(InvalidDocument, Refused, UsageError):
+                return await self._save(resource)
+        return schedule
 
     async def _take_ownership(self, schedule: ScheduleView) -> ScheduleView:
         """Make the operator the owner of an active schedule, so that revoking a token does not suspend it."""

@@ -29,6 +29,7 @@ from raftchaos.common.hints import InspectWith
 from raftchaos.common.schema.api_body import EmptyBody
 from raftchaos.experiments.schedules import AnySchedule, Freeze, Schedule, ScheduleTiming
 from raftchaos.experiments.spec.cron import next_due_ms
+from raftchaos.suites.judging.history import position_of
 from raftchaos.verdicts.assembly.task_views import latest_task_starts
 from raftchaos.verdicts.results.tasks import ScheduleBody
 
@@ -58,6 +59,7 @@ async def save(context: Context, request: web.Request) -> web.StreamResponse:
     _, new_schedule = await resolve_submission(context, body)
     if new_schedule is None:
         raise UsageError("the document has no schedule", hint="to run it now, send it to POST /tasks")
+    new_schedule = replace(new_schedule, name=body.name or new_schedule.name)
     # This only reports a wrong name early. Each firing looks the objectives up again.
     await complete_probes(context, new_schedule.orchestration)
     if not body.may_replace:
@@ -160,6 +162,7 @@ def _schedule_view(schedule: Schedule, state: ClusterState) -> ScheduleView:
         FiringView(firing.at_ms, firing.task, firing.reason, _task_outcome(state, firing.task))
         for firing in schedule.firings
     )
+    cell = schedule.orchestration.cell
     return ScheduleView(
         name=schedule.name,
         description=schedule.orchestration.description,
@@ -180,6 +183,8 @@ def _schedule_view(schedule: Schedule, state: ClusterState) -> ScheduleView:
             )
             for step in schedule.orchestration.steps
         ),
+        cell=None if cell is None else position_of(cell),
+        acceptance=None if cell is None else cell.acceptance,
     )
 
 

@@ -6,6 +6,7 @@ from msgspec import Meta, field
 
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Reason, ShortText
+from raftchaos.experiments.cells import CellPosition
 from raftchaos.experiments.statuses import ConcurrencyPolicy
 from raftchaos.verdicts.results.tasks import TaskId
 
@@ -51,11 +52,15 @@ class ScheduleView(ApiResponse, frozen=True, kw_only=True):
     saved_by: str
     """The caller that last saved or resumed the schedule.
 
-    If that caller used an API token, the schedule starts tasks only while the token is valid.
+    If that caller used an API token, revoking that token suspends the schedule.
     """
     missing_secrets: tuple[str, ...] = ()
     """The secret values that a backup has left out. The schedule stays suspended until it is saved with them again."""
     steps: tuple[ScheduledStep, ...] = ()
+    cell: CellPosition | None = None
+    """The place of the experiment in the result matrix, if it has one."""
+    acceptance: str | None = None
+    """The reason for which a failure of that cell is accepted."""
 
 
 class Schedules(ApiResponse, frozen=True, kw_only=True):

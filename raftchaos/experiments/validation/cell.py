@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Final
 
-from raftchaos.common.schema.errors import format_value
+from raftchaos.common.schema.errors import Origin, Problems, format_value
 from raftchaos.common.schema.violations import InvalidValue
 from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH, CellDefinition
 from raftchaos.experiments.cells import DEPENDENCY_ANNOTATION, FAULT_ANNOTATION, SERVICE_ANNOTATION, FaultKind
@@ -13,6 +13,8 @@ ACCEPTED_ANNOTATION: Final = "raftchaos.io/accepted"
 """The reason for which the user accepts that the cell fails."""
 REPAIRED_ANNOTATION: Final = "raftchaos.io/repaired"
 """The names of `raftchaos run --repaired`, one on each line."""
+
+CELL_ANNOTATIONS: Final = (SERVICE_ANNOTATION, DEPENDENCY_ANNOTATION, FAULT_ANNOTATION, ACCEPTED_ANNOTATION)
 
 _TEXT_ANNOTATIONS: Final = (SERVICE_ANNOTATION, DEPENDENCY_ANNOTATION, ACCEPTED_ANNOTATION)
 _SWITCH_WORDS: Final = ("true", "false", "yes", "no", "on", "off")
@@ -35,6 +37,11 @@ def resolve_cell(context: ValidationContext, annotations: Mapping[str, str]) -> 
         fault=annotations[FAULT_ANNOTATION],
         acceptance=acceptance_in(annotations),
     )
+
+
+def usable_cell(annotations: Mapping[str, str]) -> CellDefinition | None:
+    """Return the cell that annotations define, or None if they define none or are invalid."""
+    return resolve_cell(ValidationContext(Origin(""), (), Problems()), annotations)
 
 
 def acceptance_in(annotations: Mapping[str, str]) -> str | None:

@@ -9,7 +9,7 @@ from raftchaos.cluster.state.runs import Effect
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
 from raftchaos.common import limits
 from raftchaos.common.runs import RunStatus
-from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Reason
+from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Name, Reason
 from raftchaos.common.schema.reason import BaseReason, code_of
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.probe_summaries import RequestCounts
@@ -30,6 +30,8 @@ class ScheduleBody(PreviewBody, frozen=True):
 
     may_replace: Flag = False
     """Whether the schedule replaces a different one of the same name. Otherwise, that is a conflict."""
+    name: Name | None = None
+    """The name of the schedule. By default, it is that of the experiment."""
 
 
 class CheckBody(ApiRequestBody, frozen=True):

@@ -202,10 +202,13 @@ async def test_a_resource_shows_the_same_hint_as_the_command_line(monkeypatch: p
     assert new_status.message == f"no experiment may start now; {hint}"
 
 
-async def test_an_experiment_that_is_applied_in_a_freeze_waits_for_its_end(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("is_frozen", [True, False])
+async def test_an_experiment_waits_for_the_end_of_a_freeze_or_of_an_overlapping_cell(
+    monkeypatch: pytest.MonkeyPatch, is_frozen: bool
+) -> None:
     now_ms = int(FrozenClock().wall() * 1000)
-    refusal = Refused("no experiment may start now: a release")
-    freezes = (FreezeView("f", now_ms - 1, now_ms + 60_000, "a release"),)
+    refusal = Refused("no experiment may start now: a release", details={} if is_frozen else {"overlappingTask": "t"})
+    freezes = (FreezeView("f", now_ms - 1, now_ms + 60_000, "a release"),) if is_frozen else ()
     stub_client(monkeypatch, status=None, tasks=Tasks((), ""), submit=refusal, freezes=freezes)
     document = {"apiVersion": "raftchaos.io/v1", "kind": "ChaosOrchestration", "spec": {"steps": []}}
     server = FakeApiServer(
