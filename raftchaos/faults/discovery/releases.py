@@ -1,8 +1,9 @@
 """Tell which release of a service runs, by a digest that is the same on every node and after every restart.
 
 A container is known by its image. A process of the host is known by its executable and, if that is an interpreter, by
-the names and sizes of the application's code files. Times, inodes and absolute paths differ from node to node, and
-contents, arguments and variables may be secret, so none of them counts. All functions that take a process block.
+the names, sizes and short checksums of the application's code files. Times, inodes and absolute paths differ from node
+to node. So do arguments and variables, which may also be secret. None of these counts. All functions that take a
+process block.
 """
 
 import contextlib
@@ -60,6 +61,13 @@ _MAX_FOLDERS: Final = 300
 _MAX_FOLDER_ENTRIES: Final = 2_000
 _MAX_CLASS_PATH_ENTRIES: Final = 300
 _MAX_PACKAGE_DEPTH: Final = 3
+_MAX_READ_BYTES: Final = 256 * 1024
+"""Only the end of a longer file is read. That of a jar lists the checksums of its contents."""
+_CHECKSUM_BYTES: Final = 1
+"""Code may hold a password, and a longer checksum would confirm a guess. This misses 1 in 256 edits of equal size."""
+_SETTLING_SECONDS: Final = 2.0
+"""A file that has changed more recently could change again without getting another time, so it is not cached."""
+_MAX_CACHED_FILES: Final = 50_000
 
 # From elf(5), for 64 bits and little endian.
 _ELF_MAGIC: Final = b"\x7fELF\x02\x01"
@@ -67,6 +75,9 @@ _ELF_HEADER: Final = struct.Struct("<32xQ14xHH")  # the offset, size and number 
 _PROGRAM_HEADER: Final = struct.Struct("<I4xQ16xQ")  # type, offset, size
 _PT_NOTE: Final = 4
 _ELF_START_BYTES: Final = 8192
+
+_checksums: Final[dict[tuple[int, int, int, int], bytes]] = {}
+"""The checksums of code files, by their device, inode, size and time of change, which no program can set back."""
 
 
 def digest(parts: Iterable[str]) -> str:
@@ -156,7 +167,7 @@ class ReleaseReader:
             except OSError:
                 continue
             if stat.S_ISREG(status.st_mode):
-                yield f"{path.name} {status.st_size}"
+                yield f"{path.name} {_describe_file(root + normal_path, status)}"
             elif normal_path in _APPLICATION_FOLDERS or not _SHARED_FOLDERS.fullmatch(normal_path):
                 key = (status.st_dev, status.st_ino, suffixes)
                 if key not in self._trees:
@@ -215,24 +226,54 @@ def _installed_packages(root: str, launcher: PurePosixPath) -> Iterator[str]:
 
 
 def _code_files(top: str, suffixes: tuple[str, ...]) -> Iterator[str]:
-    """Yield the relative path and the size of each code file below a folder, level by level and in a fixed order."""
+    """Yield the relative path and a description of each code file below a folder, level by level in a fixed order."""
     folders = deque([""])
     for _ in range(_MAX_FOLDERS):
         if not folders:
             return
         folder = folders.popleft()
         listing = _list_folder(top + folder, suffixes)
-        for name, size in listing.files:
-            yield f"{folder}/{name} {size}"
+        for name, status in listing.files:
+            yield f"{folder}/{name} {_describe_file(f'{top}{folder}/{name}', status)}"
         for name in listing.folders:
             if not _OTHER_FOLDERS.fullmatch(name) or os.path.exists(f"{top}{folder}/{name}/__init__.py"):
                 folders.append(f"{folder}/{name}")
 
 
+def _describe_file(path: str, status: os.stat_result) -> str:
+    """Return the size and the checksum of a code file. Only the first watch after a change has to read it."""
+    version = (status.st_dev, status.st_ino, status.st_size, status.st_ctime_ns)
+    checksum = _checksums.get(version)
+    if checksum is None:
+        checksum = _read_checksum(path)
+        if len(_checksums) >= _MAX_CACHED_FILES:
+            _checksums.clear()
+        if time.time() - status.st_ctime >= _SETTLING_SECONDS:
+            _checksums[version] = checksum
+    return f"{status.st_size} {checksum.hex()}"
+
+
+def _read_checksum(path: str) -> bytes:
+    """Return the checksum of a file, which is empty if the peer may not read it. Raises `OSError` if it is gone."""
+    # The file's owner may just have replaced it with a link to a device or a pipe, which must not be opened.
+    handle = os.open(path, os.O_PATH)
+    try:
+        status = os.fstat(handle)
+        if not stat.S_ISREG(status.st_mode):
+            return b""
+        length = min(status.st_size, _MAX_READ_BYTES)
+        with open(f"/proc/self/fd/{handle}", "rb", buffering=0) as file:
+            end = os.pread(file.fileno(), length, status.st_size - length)
+    except PermissionError:
+        return b""
+    finally:
+        os.close(handle)
+    return hashlib.blake2b(end, digest_size=_CHECKSUM_BYTES).digest()
+
+
 class _Listing(NamedTuple):
     folders: Sequence[str] = ()
-    files: Sequence[tuple[str, int]] = ()
-    """The names and sizes."""
+    files: Sequence[tuple[str, os.stat_result]] = ()
 
 
 def _list_folder(path: str, suffixes: tuple[str, ...] = ()) -> _Listing:
@@ -247,5 +288,5 @@ def _list_folder(path: str, suffixes: tuple[str, ...] = ()) -> _Listing:
             code = [
                 entry for entry in entries if entry.name.endswith(suffixes) and entry.is_file(follow_symlinks=False)
             ]
-            return _Listing(sorted(folders), sorted((entry.name, entry.stat().st_size) for entry in code))
+            return _Listing(sorted(folders), sorted((entry.name, entry.stat()) for entry in code))
     return _Listing()

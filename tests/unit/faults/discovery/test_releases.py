@@ -5,6 +5,7 @@ import os
 import shutil
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -51,6 +52,24 @@ def test_only_the_code_of_an_application_changes_its_release(tmp_path: Path, com
             releases.append(release_of(pid))
     assert len(set(releases) - {None}) == 3
     assert release_of(pid) is None
+
+
+@pytest.mark.parametrize("is_settled", [True, False])
+@pytest.mark.parametrize("file", ["shop/timeouts.py", "bin/serve"])
+def test_an_edit_that_keeps_the_size_and_the_time_is_a_new_release(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str, is_settled: bool
+) -> None:
+    """The checksums of settled files are cached."""
+    if is_settled:
+        monkeypatch.setattr("raftchaos.faults.discovery.releases._SETTLING_SECONDS", 0)
+    releases = []
+    with running(write(tmp_path, APPLICATION), "bin/serve") as pid:
+        for seconds in (5, 9, 5):
+            time.sleep(0.02)  # The kernel's clock for files has ticks of up to 10 ms.
+            write(tmp_path, {file: f"SECONDS = {seconds}"})
+            os.utime(tmp_path / file, (0, 0))
+            releases.append(release_of(pid))
+    assert releases[0] == releases[2] != releases[1]
 
 
 def test_a_copy_with_other_times_arguments_and_commands_is_the_same_release(tmp_path: Path) -> None:
