@@ -77,6 +77,13 @@ class CellSelector(Record, frozen=True, omit_defaults=True):
     reason: ServiceName | None = None
 
 
+class CheckSettings(Record, frozen=True, omit_defaults=True):
+    """An entry of `checks`. `spec.suite.SuiteCheck` describes the fields."""
+
+    url: str
+    node: str | None = None
+
+
 class ServiceSettings(Record, frozen=True, omit_defaults=True):
     """What a suite says about one service. `spec.suite.SuiteService` describes the fields."""
 
@@ -97,13 +104,12 @@ class ServiceSettings(Record, frozen=True, omit_defaults=True):
 
 
 class SuitePlan(Record, frozen=True, omit_defaults=True):
-    """The user's choices for the cells of a suite. They hold no secret."""
+    """The user's choices for the cells of a suite."""
 
     services: Annotated[tuple[ServiceSettings, ...], Meta(max_length=MAX_SUITE_SERVICES)] | None = None
     """The services that get planned cells, or None if the suite has only its listed experiments."""
     allow: tuple[Consent, ...] = ()
-    checks: tuple[str, ...] = ()
-    """The URLs that every planned cell requests."""
+    checks: tuple[CheckSettings, ...] = ()
     never: tuple[ServiceName, ...] = ()
     skip: tuple[CellSelector, ...] = ()
     accepted: tuple[CellSelector, ...] = ()

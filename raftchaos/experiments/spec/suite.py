@@ -8,6 +8,7 @@ from msgspec import Meta
 from raftchaos.common import limits
 from raftchaos.common.schema.base import ONE_OR_MORE, UNIQUE_ITEMS, Constraint, Shorthand, SpecModel
 from raftchaos.common.schema.names import COMMAND_RULE, is_command
+from raftchaos.common.schema.secrets import SECRET, SECRET_URL
 from raftchaos.common.schema.values import Description, HttpToken, Name, RequestBody
 from raftchaos.common.schema.violations import InvalidValue, MissingField, Violation
 from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH
@@ -45,7 +46,8 @@ def _spell_event(value: Any) -> Any:
 
 
 _Text = Annotated[str, Meta(min_length=1, max_length=MAX_CELL_TEXT_LENGTH), Constraint(str.strip, "some text")]
-_Names = Annotated[list[_Text], ONE_OR_MORE, Meta(max_length=MAX_SERVICE_DEPENDENCIES), UNIQUE_ITEMS]
+_Line = Annotated[_Text, Constraint(str.isprintable, "a name on one line")]
+_Names = Annotated[list[_Line], ONE_OR_MORE, Meta(max_length=MAX_SERVICE_DEPENDENCIES), UNIQUE_ITEMS]
 _Consents = Annotated[
     list[Literal["closeDatabaseConnections", "disableTls", "restartDependency", "restartService"]],
     ONE_OR_MORE,
@@ -70,6 +72,9 @@ class SuiteCheck(SpecModel):
     """A request that the system's users need."""
 
     url: Annotated[Url, "URL that every planned cell requests. It must work before and after the faults."]
+    node: Annotated[
+        Name | None, "The node that requests it. A loopback URL needs one if the services run on different nodes."
+    ] = None
 
 
 class ServiceAudit(SpecModel):
@@ -78,8 +83,10 @@ class ServiceAudit(SpecModel):
     url: Annotated[Url, "URL of the request that queues a job. It or the body has {record}, the job's name."]
     method: Annotated[HttpToken, "Method of that request; default GET."] = "GET"
     headers: Annotated[ProbeHeaders | None, "Headers of that request, besides those of the application."] = None
-    body: Annotated[RequestBody | None, "Body of that request."] = None
-    read: Annotated[str, Meta(max_length=limits.MAX_PATH_LENGTH), "URL or path that shows the finished jobs."]
+    body: Annotated[RequestBody | None, SECRET, "Body of that request."] = None
+    read: Annotated[
+        str, Meta(max_length=limits.MAX_PATH_LENGTH), SECRET_URL, "URL or path that shows the finished jobs."
+    ]
 
     def validate(self) -> Violation | None:
         if RECORD_PLACEHOLDER not in f"{self.url} {self.body}":
@@ -131,8 +138,8 @@ class SuiteService(SpecModel):
 class SkippedCells(SpecModel):
     """The cells that have all of the given fields."""
 
-    service: Annotated[_Text | None, "Name of the service; default: any."] = None
-    dependency: Annotated[_Text | None, "Name of the dependency; default: any."] = None
+    service: Annotated[_Line | None, "Name of the service; default: any."] = None
+    dependency: Annotated[_Line | None, "Name of the dependency; default: any."] = None
     event: Annotated[_Event | None, f"One of {', '.join(CellEvent)}; default: any."] = None
     reason: Annotated[_Text | None, "Why they are skipped."] = None
 
@@ -174,7 +181,7 @@ class SuiteSpec(SpecModel):
     outage_seconds: Annotated[_Seconds | None, "Length of the long outages, in seconds; default 65."] = None
     services: Annotated[
         Annotated[
-            dict[_Text, Annotated[SuiteService, Shorthand(lambda value: {} if value is None else value)]],
+            dict[_Line, Annotated[SuiteService, Shorthand(lambda value: {} if value is None else value)]],
             Meta(max_length=MAX_SUITE_SERVICES),
         ]
         | None,
@@ -182,7 +189,7 @@ class SuiteSpec(SpecModel):
         "makes the exit code at least 4, unless `never` or `skip` has it.",
     ] = None
     never: Annotated[
-        list[_Text],
+        list[_Line],
         ONE_OR_MORE,
         Meta(max_length=MAX_SUITE_CELLS),
         "Services and hosts that are never tested, restarted or cut off, also not as a dependency or by a DNS fault.",

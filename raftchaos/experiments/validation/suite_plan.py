@@ -1,18 +1,22 @@
 """Conversion between the `spec` of a ChaosSuite and what the cluster stores of it, in both directions."""
 
 import json
+import shlex
 from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Final
 lazy from zoneinfo import ZoneInfo
 
+from msgspec.structs import replace
+
 from raftchaos.common.records.record import to_plain
+from raftchaos.common.schema.secrets import SECRET_ARGUMENTS, SECRET_URL, redact_secrets
 from raftchaos.experiments.schedules import SuiteSchedule
 from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.experiments.spec.schedule import ScheduleSpec
-from raftchaos.experiments.spec.suite import SkippedCells, SuiteService, SuiteSpec
-from raftchaos.experiments.suite_plan import CellEvent, CellSelector, ServiceSettings, SuitePlan
-from raftchaos.experiments.suites import SavedSuite
+from raftchaos.experiments.spec.suite import SkippedCells, SuiteService, SuiteSpec, split_command
+from raftchaos.experiments.suite_plan import CellEvent, CellSelector, CheckSettings, ServiceSettings, SuitePlan
+from raftchaos.experiments.suites import ResolvedSuite, SavedSuite
 from raftchaos.faults.spec.traffic_access import Consent
 
 _FIELDS_AS_WRITTEN: Final = ("application", "instance", "audit")
@@ -27,7 +31,7 @@ def resolve_plan(spec: SuiteSpec, data: Mapping[str, Any], namespace: str | None
     return SuitePlan(
         services=services,
         allow=tuple(map(Consent, spec.allow)),
-        checks=tuple(check.url for check in spec.checks),
+        checks=tuple(CheckSettings(check.url, check.node) for check in spec.checks),
         never=tuple(spec.never),
         skip=tuple(map(_resolve_selector, spec.skip)),
         accepted=tuple(map(_resolve_selector, spec.accepted)),
@@ -64,7 +68,7 @@ def _resolve_selector(cells: SkippedCells) -> CellSelector:
 
 
 def suite_document(saved: SavedSuite) -> dict[str, Any]:
-    """Return a ChaosSuite that changes nothing if it replaces a saved suite. It holds no secret."""
+    """Return a ChaosSuite that changes nothing if it replaces a saved suite. It has no handwritten experiment."""
     suite = saved.suite
     plan = suite.plan
     stored_fields = to_plain(plan)
@@ -75,7 +79,7 @@ def suite_document(saved: SavedSuite) -> dict[str, Any]:
         "windowSeconds": _whole(suite.window_seconds),
         "maxResultAgeDays": stored_fields.get("maxResultAgeDays"),
         "allow": [consent.value for consent in allowed] or None,
-        "checks": [{"url": url} for url in plan.checks] or None,
+        "checks": stored_fields.get("checks"),
         "outageSeconds": plan.outage_seconds,
         "services": None if plan.services is None else {each.name: service_fields(each) for each in plan.services},
         **{key: stored_fields.get(key) for key in ("never", "skip", "accepted")},
@@ -93,6 +97,24 @@ def service_fields(settings: ServiceSettings) -> dict[str, Any]:
     fields = json.loads(json.dumps(to_plain(settings)))
     del fields["name"]
     return {key: json.loads(value) if key in _FIELDS_AS_WRITTEN else value for key, value in fields.items()}
+
+
+def without_credentials(suite: ResolvedSuite) -> ResolvedSuite:
+    """Return a suite whose plan hides what the view of a task hides: queries, headers, forms and arguments."""
+    plan = suite.plan
+    checks = tuple(replace(check, url=SECRET_URL.redact(check.url)) for check in plan.checks)
+    services = None if plan.services is None else tuple(map(_redact_service, plan.services))
+    return replace(suite, plan=replace(plan, checks=checks, services=services))
+
+
+def _redact_service(settings: ServiceSettings) -> ServiceSettings:
+    fields = redact_secrets(SuiteService, service_fields(settings))
+    commands = {
+        name: shlex.join(SECRET_ARGUMENTS.redact(split_command(command) or ()))
+        for name, command in settings.restart_commands.items()
+    }
+    texts = {key: json.dumps(fields[key]) for key in _FIELDS_AS_WRITTEN if key in fields}
+    return replace(settings, restart_commands=commands, **texts)
 
 
 def _schedule_fields(schedule: SuiteSchedule) -> dict[str, Any]:

@@ -69,7 +69,7 @@ def find_untested(
     Args:
         saved_suites: The suites of the cluster. A service that another one lists or protects is not expected here.
     """
-    system = system.within(suite.plan.namespace)
+    system = system.as_named_by(suite.plan)
     exclusions = Exclusions(suite.plan, system)
     tested = listed_dependencies(suite, system)
     known = {(sanitize_name(part.service), part.dependency) for part in suite.known or ()}
@@ -113,7 +113,7 @@ def find_additions(
 
     A service that the suite lists already has the name that it has there.
     """
-    system = system.within(suite.plan.namespace)
+    system = system.as_named_by(suite.plan)
     exclusions = Exclusions(suite.plan, system)
     listed_names = {system.full_name(settings.name): settings.name for settings in suite.plan.services or ()}
     additions: dict[str, list[str]] = {}
@@ -129,9 +129,11 @@ def listed_dependencies(suite: ResolvedSuite, system: SeenSystem) -> dict[str, s
     """Return the dependencies that a suite lists or has a handwritten cell for, by the full name of their service."""
     listed: dict[str, set[str]] = defaultdict(set)
     for settings in suite.plan.services or ():
-        listed[system.full_name(settings.name)].update(map(system.full_name, settings.dependencies))
+        service = system.full_name(settings.name)
+        listed[service].update(system.dependency_name(service, name) for name in settings.dependencies)
     for cell in (experiment.cell for experiment in suite.experiments if experiment.cell is not None):
-        listed[system.full_name(cell.service)].update([system.full_name(cell.dependency)] if cell.dependency else [])
+        service, dependency = system.full_link(cell.service, cell.dependency)
+        listed[service].update([] if dependency is None else [dependency])
     return dict(listed)
 
 

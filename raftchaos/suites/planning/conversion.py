@@ -6,6 +6,7 @@ goes on under its name. A file stays if the user may have edited it, or if the f
 
 import json
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence, Set
+from functools import partial
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -35,6 +36,8 @@ _EVENTS_OF_CONSENTS: Final = {
     Consent.RESTART_SERVICE: FaultKind.START_DURING_OUTAGE,
 }
 _ERRORS_WITH_OPTIONAL_TLS: Final = ("postgresql_error", "mysql_error")
+_ANY_FAULT: Final = "any"
+"""The kind of fault in the place of a link that a suite lists."""
 _WITHOUT_CONSENT: Final = "It had no opt-in."
 _MAYBE_DELETED: Final = "It had no file, which may have been deleted."
 
@@ -73,10 +76,11 @@ def convert(generated: GeneratedFolder, earlier: EarlierSuite, system: SeenSyste
     conversion = Conversion(services=[], never=[], skip=[], accepted=[], needless_files=[], kept_files=[])
     places: dict[str, set[_Place]] = {}
     for cell in (experiment.cell for experiment in earlier.experiments if experiment.cell is not None):
-        dependency = cell.dependency and system.full_name(cell.dependency)
-        places.setdefault(system.full_name(cell.service), set()).add((dependency, cell.fault))
-    for name, dependencies in earlier.listed.items():
-        places.setdefault(system.full_name(name), set()).update((system.full_name(each), "") for each in dependencies)
+        name, dependency = system.full_link(cell.service, cell.dependency)
+        places.setdefault(name, set()).add((dependency, cell.fault))
+    for listed_name, dependencies in earlier.listed.items():
+        name = system.full_name(listed_name)
+        places.setdefault(name, set()).update((system.dependency_name(name, each), _ANY_FAULT) for each in dependencies)
     known = _known_parts(generated, places.keys(), system)
     for service in generated.services:
         name = system.full_name(service.name)
@@ -124,8 +128,7 @@ def _known_parts(generated: GeneratedFolder, tested: Iterable[str], system: Seen
     for part in parts:
         name = system.full_name(part.service)
         services = [name] if name in names else names_by_folder.get(sanitize_name(name), [name])
-        dependency = part.dependency and system.full_name(part.dependency)
-        full_parts += [SystemPart(service, dependency) for service in services]
+        full_parts += [SystemPart(*system.full_link(service, part.dependency)) for service in services]
     return list(dict.fromkeys(full_parts))
 
 
@@ -153,12 +156,13 @@ class _ServiceConverter:
         self._suite_consents = earlier.allow
         self._options = earlier.options.get(service.name) or ServiceSettings(name=service.name)
         self._system = system
+        self._full_name = partial(system.dependency_name, self._name)
         seen = system.services.get(self._name)
         self._links = {link.dependency: link for link in current_links(seen, system, now_ms)} if seen else {}
         self._files = {self._place(each.position): each for each in service.experiments}
         self._listed = sorted({dependency for dependency, _ in self._files if dependency is not None})
         self._unedited = [each for each in service.experiments if each.is_unedited]
-        self._consents = {consent for each in self._unedited for consent in _consents_of(each)}
+        self._consents = _consents_of_service(self._unedited)
 
     def add_to(self, conversion: Conversion) -> None:
         """Add the service's settings, exceptions and files to a conversion."""
@@ -179,7 +183,8 @@ class _ServiceConverter:
             if (dependency, fault) not in self._places and not (fault == FaultKind.DNS_FAILURE and has_dns_file):
                 conversion.skip.append(self._selector(dependency, fault, reason))
         for place, experiment in self._files.items():
-            if not experiment.is_unedited or self._would_gain_consent(place):
+            would_lose_consent = not _consents_of(experiment) <= self._consents | self._suite_consents
+            if not experiment.is_unedited or would_lose_consent or self._would_gain_consent(place):
                 conversion.kept_files.append(experiment.file)
                 continue
             conversion.needless_files.append(experiment.file)
@@ -187,7 +192,7 @@ class _ServiceConverter:
                 conversion.accepted.append(self._selector(*place, reason))
 
     def _place(self, position: CellPosition) -> _Place:
-        return position.dependency and self._system.full_name(position.dependency), position.fault
+        return position.dependency and self._full_name(position.dependency), position.fault
 
     def _selector(self, dependency: str | None, fault: str, reason: str | None) -> CellSelector:
         event = event_of(dependency, fault)
@@ -198,7 +203,7 @@ class _ServiceConverter:
         options = self._options
         if self._service.deleted_names is None:
             options = _with_options_of_files(options, self._service.experiments)
-        full_name = self._system.full_name
+        full_name = self._full_name
         http = list(options.http)
         dns_names = dict(options.dns_names)
         for experiment in self._unedited:
@@ -219,12 +224,14 @@ class _ServiceConverter:
                 full_name(key): value for key, value in values.items() if full_name(key) in {*dependencies, *others}
             }
 
+        # The cell for DNS is named after the first dependency that is looked up.
+        with_dns_file = {dependency for dependency, fault in self._files if fault == FaultKind.DNS_FAILURE}
         slow = (_first_step(each) for each in self._unedited if each.position.fault is FaultKind.SLOW)
         fault_seconds = next((step["durationSeconds"] for step in slow), STEP_SECONDS)
         return replace(
             options,
             name=self._name,
-            dependencies=tuple(sorted(dependencies)),
+            dependencies=tuple(sorted(dependencies, key=lambda name: (name not in with_dns_file, name))),
             optional=tuple(listed(dict.fromkeys(options.optional))),
             http=tuple(listed(dict.fromkeys(http))),
             allow=tuple(sorted(self._consents - self._suite_consents)),
@@ -268,7 +275,7 @@ class _ServiceConverter:
     def _excluded_links(self, deleted: Iterable[_Place]) -> list[CellSelector]:
         """Return the links that have had experiments, or may have had some, and have none now."""
         had_files = {*self._known_links, *(dependency for dependency, _ in deleted)}
-        had_files -= {dependency and self._system.full_name(dependency) for dependency in self._service.set_aside}
+        had_files -= {dependency and self._full_name(dependency) for dependency in self._service.set_aside}
         reasons: dict[str | None, str | None] = dict.fromkeys(had_files)
         if self._service.deleted_names is None and not self._known_links:
             reasons = dict.fromkeys(self._links, _MAYBE_DELETED)
@@ -283,7 +290,7 @@ class _ServiceConverter:
             for consent, fault in _EVENTS_OF_CONSENTS.items():
                 if consent not in self._consents | self._suite_consents:
                     continue
-                has_command = dependency in map(self._system.full_name, self._options.restart_commands)
+                has_command = dependency in map(self._full_name, self._options.restart_commands)
                 if fault is FaultKind.RESTART and is_address(dependency) and not has_command:
                     continue
                 if fault is FaultKind.ERRORS and link is not None and link.speaks_http:
@@ -292,8 +299,10 @@ class _ServiceConverter:
 
     def _planned_places(self, settings: ServiceSettings) -> Iterator[_Place]:
         suite = SuitePlan(allow=tuple(self._suite_consents))
-        plan = plan_service(settings, suite, self._system, {}, Exclusions(suite, self._system))
-        return (self._place(experiment.position) for experiment in plan_experiments(plan))
+        system = self._system.with_host_names([settings])
+        listed_names = {system.dependency_name(self._name, name): name for name in settings.dependencies}
+        for position, _ in plan_experiments(plan_service(settings, suite, system, {}, Exclusions(suite, system))):
+            yield position.dependency and listed_names[position.dependency], position.fault
 
     def _would_gain_consent(self, place: _Place) -> bool:
         """Return whether a planned cell may have a side effect to which only the service's other links had consent."""
@@ -309,6 +318,18 @@ class _ServiceConverter:
         link = self._links.get(str(dependency))
         may_be_database = link is None or link.protocol in (None, *READ_ONLY_FAULTS)
         return may_be_database and not gained.isdisjoint((Consent.CLOSE_DATABASE_CONNECTIONS, Consent.DISABLE_TLS))
+
+
+def _consents_of_service(experiments: Iterable[GeneratedExperiment]) -> set[Consent]:
+    """Return the consents of a service's files that its settings may have.
+
+    `restartService` would let every cell restart the service after leaving it broken, so every file must have it.
+    """
+    of_each = [_consents_of(experiment) for experiment in experiments]
+    consents = set[Consent]().union(*of_each)
+    if not all(Consent.RESTART_SERVICE in each for each in of_each):
+        consents.discard(Consent.RESTART_SERVICE)
+    return consents
 
 
 def _consents_of(experiment: GeneratedExperiment) -> set[Consent]:

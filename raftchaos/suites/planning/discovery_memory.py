@@ -6,7 +6,7 @@ host name all stay known when a later watch misses them.
 
 import copy
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 from typing import Final
 
@@ -19,7 +19,7 @@ from raftchaos.common.network.moved_addresses import MOVED_NETWORKS
 from raftchaos.common.records.record import pack
 from raftchaos.common.schema.names import is_name, sanitize_name
 from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH
-from raftchaos.experiments.suite_plan import MAX_SERVICE_DEPENDENCIES
+from raftchaos.experiments.suite_plan import MAX_SERVICE_DEPENDENCIES, ServiceSettings, SuitePlan
 from raftchaos.faults.parameters.common_parameters import is_address
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceLink, ServiceMap
@@ -37,7 +37,7 @@ def remember(seen: SeenServices, service_map: ServiceMap, now_ms: int) -> dict[s
     links_by_service: dict[str | None, list[ServiceLink]] = defaultdict(list)
     for link in filter(_can_get_faults, service_map.links):
         links_by_service[link.service].append(link)
-    running = {service.name: service for service in service_map.services if len(service.name) <= MAX_CELL_TEXT_LENGTH}
+    running = {service.name: service for service in service_map.services if _can_be_listed(service.name)}
     updated = {name: _unseen(earlier, service_map) for name, earlier in seen.items() if name not in running}
     for name, service in running.items():
         updated[name] = _seen_service(service, links_by_service[name], seen.get(name), day)
@@ -66,7 +66,12 @@ def _can_get_faults(link: ServiceLink) -> bool:
     """Return whether a link leads to another server that is up. Behind a proxy, the packets go to that instead."""
     is_other_server = link.dependency not in (link.service, OWN_SERVICE) and link.proxy is None
     is_up = link.dependency_kind is not DependencyKind.NOT_LISTENING
-    return is_other_server and is_up and len(link.dependency) <= MAX_CELL_TEXT_LENGTH
+    return is_other_server and is_up and _can_be_listed(link.dependency)
+
+
+def _can_be_listed(name: str) -> bool:
+    """Return whether a suite's file can have a name. Any user of a host may give a program an odd one."""
+    return len(name) <= MAX_CELL_TEXT_LENGTH and name.isprintable()
 
 
 def _unseen(earlier: SeenService, service_map: ServiceMap) -> SeenService:
@@ -161,12 +166,44 @@ def _merge_link(earlier: SeenLink | None, link: SeenLink) -> SeenLink:
     )
 
 
+def host_of(address: str) -> str:
+    """Return the host name or the IP address in HOST:PORT."""
+    return address.rpartition(":")[0].strip("[]")
+
+
+def _normal_host_name(name: str) -> str:
+    return name.lower().removesuffix(".")
+
+
+def _with_host_name(dependency: str, host_name: str) -> str:
+    """Return NAME:PORT for a dependency that is known only as ADDRESS:PORT. Any other keeps its name."""
+    try:
+        ip_address(host_of(dependency))
+    except ValueError:
+        return dependency
+    return f"{host_name}:{dependency.rpartition(':')[2]}"
+
+
+def _with_named_links(service: SeenService, host_names: Mapping[str, str]) -> SeenService:
+    """Return a service whose links to some addresses have host names. The links of one name and port become one."""
+    links: dict[str, SeenLink] = {}
+    for link in sorted(service.links, key=lambda link: link.seen_day):
+        named = link
+        if link.dependency in host_names:
+            name = _with_host_name(link.dependency, host_names[link.dependency])
+            named = replace(link, dependency=name)
+        links[named.dependency] = _merge_link(links.get(named.dependency), named)
+    return replace(service, links=tuple(links[name] for name in sorted(links)))
+
+
 class SeenSystem:
     """The services that discovery has seen, with the lookups that planning needs."""
 
     def __init__(self, services: SeenServices) -> None:
         self.services = services
         self._namespace = ""
+        self._given_host_names: dict[str, dict[str, str]] = {}
+        """The `dnsNames` that have been applied, by service and dependency."""
         self._by_alias: dict[str, set[str]] = defaultdict(set)
         self._by_host: dict[str, set[str]] = defaultdict(set)
         self._callers: dict[str, set[str]] = defaultdict(set)
@@ -181,7 +218,7 @@ class SeenSystem:
                     self._by_alias[address].add(link.dependency)
                 if is_address(link.dependency):
                     for address in (link.dependency, *link.addresses):
-                        self._by_host[address.rpartition(":")[0].strip("[]")].add(link.dependency)
+                        self._by_host[host_of(address)].add(link.dependency)
                 if link.host_name is not None:
                     self._by_host[link.host_name].add(link.dependency)
 
@@ -190,6 +227,56 @@ class SeenSystem:
         system = copy.copy(self)
         system._namespace = namespace
         return system
+
+    def as_named_by(self, plan: SuitePlan) -> SeenSystem:
+        """Return the system with the namespace and the `dnsNames` of a suite."""
+        return self.within(plan.namespace).with_host_names(plan.services or ())
+
+    def with_host_names(self, services: Iterable[ServiceSettings]) -> SeenSystem:
+        """Return the system as if it had seen the host names that the settings of some services give.
+
+        A fault on ADDRESS:PORT spares the other addresses of the name, so the service would seem to survive it.
+        """
+        given: dict[str, dict[str, str]] = {}
+        for settings in services:
+            service = self.full_name(settings.name)
+            if settings.dns_names and service not in self._given_host_names:
+                host_names = {key: _normal_host_name(name) for key, name in settings.dns_names.items()}
+                given.setdefault(service, {}).update(host_names)
+        if not given:
+            return self
+        renamed = {name: _with_named_links(self.services[name], given[name]) for name in given if name in self.services}
+        system = SeenSystem({**self.services, **renamed}).within(self._namespace)
+        system._given_host_names = self._given_host_names | given
+        for service, host_names in system._given_host_names.items():
+            for key, host_name in host_names.items():
+                dependency = system.dependency_name(service, key)
+                system._by_host[host_name].add(dependency)
+                if is_address(key) and key != dependency:  # No watch may have seen the link.
+                    system._by_alias[key].add(dependency)
+                    system._by_host[host_of(key)].add(dependency)
+        return system
+
+    def dependency_name(self, service: str, name: str) -> str:
+        """Return the full name of a dependency of a service, which is given by its own full name.
+
+        An address stands for a host name only if this service calls it by that name. Another may dial it directly.
+        """
+        if not is_address(name):
+            return self.full_name(name)
+        links = self.links_of(service)
+        if any(link.dependency == name for link in links):
+            return name
+        named = [link.dependency for link in links if name in link.addresses]
+        if len(named) == 1:
+            return named[0]
+        host_name = self._given_host_names.get(service, {}).get(name)
+        return name if host_name is None else _with_host_name(name, host_name)
+
+    def full_link(self, service: str, dependency: str | None) -> tuple[str, str | None]:
+        """Return the full names of a service and, if there is one, of its dependency."""
+        service = self.full_name(service)
+        return service, None if dependency is None else self.dependency_name(service, dependency)
 
     def full_name(self, name: str) -> str:
         """Return the name of the one service or dependency that a name or an alias stands for, or else that name.
@@ -212,9 +299,13 @@ class SeenSystem:
             name,
             *local_names,
             *self._by_alias.get(name, ()),
-            *self._by_host.get(name, ()),
+            *self._by_host.get(_normal_host_name(name), ()),
             *self._by_plain_name.get(name, ()),
         }
+
+    def names_of_address(self, address: str) -> set[str]:
+        """Return the dependencies that any service has called at ADDRESS:PORT, and that address."""
+        return {address, *self._by_alias.get(address, ())}
 
     def _local_name(self, name: str) -> str | None:
         return f"{self._namespace}/{name}" if self._namespace and is_name(name) else None

@@ -9,6 +9,8 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.common.errors import Conflict, UsageError
 from raftchaos.common.schema.errors import Problems
 from raftchaos.common.schema.yaml_loader import read_yaml
@@ -20,17 +22,19 @@ from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.onboarding.http_request import Json
 from raftchaos.onboarding.project_files import WrittenFiles, check_overwrite, project_files, write_files
 from raftchaos.suites.planning.dependency_events import IDLE_LINK_EVENTS
-from raftchaos.suites.planning.service_experiments import PlannedExperiment
+from raftchaos.suites.planning.service_experiments import PlannedExperiment, experiment_file_name, experiment_name
+from raftchaos.suites.planning.service_plan import Dependency
 
 _SIGNATURE_PREFIX: Final = "# Written by `raftchaos init --service "
-
-
 _EXPERIMENT_COMMENT: Final = """\
 # The `service` probe watches the instance with the fault: its responses, its processes and its work.
 # A probe with `during: [before, after]` may fail during the fault, but must recover.
 # The annotations give the experiment its place in the result matrix of `raftchaos run`.
 # To accept that it fails, add the annotation `raftchaos.io/accepted: YOUR REASON`.
 """
+
+type _Addresses = Mapping[str | None, Sequence[str]]
+"""The addresses of each dependency without a peer."""
 
 
 def write_experiments(
@@ -40,19 +44,26 @@ def write_experiments(
     other_texts: Mapping[Path, str],
     *,
     force: bool,
+    dependencies: Sequence[Dependency] = (),
 ) -> WrittenFiles:
     """Write a service's experiments and other files. A replaced file keeps its acceptance.
+
+    Args:
+        dependencies: Those of the plan. One that has a host name now may have had files under one of its addresses,
+            whose deletions and acceptances still count.
 
     Raises:
         Conflict: Files would be replaced without `force`.
     """
     earlier_files = signed_files(folder, service)
+    addresses: _Addresses = {each.name: each.addresses for each in dependencies}
     if earlier_files:
-        experiments = _without_new_events_of_deleted_links(folder, service, experiments)
+        experiments = _without_deleted(folder, service, experiments, addresses)
     texts = dict(other_texts)
     for experiment in experiments:
-        file = folder / "experiments" / experiment.file_name
-        texts[file] = _experiment_text(service, experiment, read_acceptance(file) if file in earlier_files else None)
+        file, *former_files = _files_of(folder, experiment, addresses)
+        acceptances = (read_acceptance(each) for each in (file, *former_files) if each in earlier_files)
+        texts[file] = _experiment_text(service, experiment, next(acceptances, None))
     check_overwrite(texts, force)
     files = write_files(folder, texts, has_other_experiments=bool(earlier_files))
     backups = {}
@@ -63,18 +74,39 @@ def write_experiments(
     return files._replace(backups=backups)
 
 
-def _without_new_events_of_deleted_links(
-    folder: Path, service: str, experiments: Sequence[PlannedExperiment]
-) -> list[PlannedExperiment]:
-    """Return the experiments without those that a link never had, if the user has deleted all that it did have.
+def _files_of(folder: Path, experiment: PlannedExperiment, addresses: _Addresses) -> list[Path]:
+    """Return the file of an experiment, followed by those that it had if its dependency was known by an address."""
+    names = [experiment.file_name]
+    for address in addresses.get(experiment.position.dependency, ()):
+        position = replace(experiment.position, dependency=address)
+        names.append(experiment_file_name(position, experiment_name(position, frozenset())))
+    return [folder / "experiments" / name for name in dict.fromkeys(names)]
 
-    Every link gets the `IDLE_LINK_EVENTS`, so their files tell such a link from one that `init` has set aside.
+
+def _without_deleted(
+    folder: Path, service: str, experiments: Sequence[PlannedExperiment], addresses: _Addresses
+) -> list[PlannedExperiment]:
+    """Return the experiments without those that the user's deletions exclude, although their own files never existed.
+
+    These were deleted under a former name, or are new events of a link whose files were all deleted. Every link gets
+    the `IDLE_LINK_EVENTS`, so their files tell such a link from one that `init` has set aside.
     """
-    generated = project_files(folder)
-    deleted = [each for each in experiments if generated.is_deleted(folder / "experiments" / each.file_name)]
-    dependencies = {each.position.dependency for each in deleted if each.position.fault in IDLE_LINK_EVENTS}
-    excluded = dependencies - tested_dependencies(folder, service)
-    return [each for each in experiments if each in deleted or each.position.dependency not in excluded]
+    is_deleted = project_files(folder).is_deleted
+    tested = _tested_dependencies(folder, service)
+    deleted_links = {
+        each.position.dependency
+        for each in experiments
+        if each.position.fault in IDLE_LINK_EVENTS
+        and any(map(is_deleted, _files_of(folder, each, addresses)))
+        and tested.isdisjoint([each.position.dependency, *addresses.get(each.position.dependency, ())])
+    }
+    remaining = []
+    for experiment in experiments:
+        file, *former_files = _files_of(folder, experiment, addresses)
+        is_excluded = experiment.position.dependency in deleted_links or any(map(is_deleted, former_files))
+        if not is_excluded or file.exists() or is_deleted(file):  # `write_files` reports a deleted file as kept.
+            remaining.append(experiment)
+    return remaining
 
 
 def _experiment_text(service: str, experiment: PlannedExperiment, acceptance: str | None) -> str:
@@ -134,7 +166,7 @@ def read_acceptance(file: Path) -> str | None:
     return _read_annotations(file).get(ACCEPTED_ANNOTATION)
 
 
-def tested_dependencies(folder: Path, service: str) -> frozenset[str]:
+def _tested_dependencies(folder: Path, service: str) -> frozenset[str]:
     """Return the dependencies of a service for which a project's folder has an experiment, whoever has written it."""
     return frozenset(
         annotations[DEPENDENCY_ANNOTATION]

@@ -2,11 +2,13 @@
 
 from collections.abc import Sequence
 from typing import Final
+from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.suite_runs import WINDOW_MARGIN_MS
 from raftchaos.common.errors import UsageError
+from raftchaos.common.network.address import is_loopback
 from raftchaos.common.schema.errors import Origin, Problems
 from raftchaos.common.schema.violations import InvalidValue, Violation
 from raftchaos.experiments.cells import FaultKind
@@ -14,7 +16,7 @@ from raftchaos.experiments.suite_plan import MAX_SUITE_CELLS, ServiceSettings
 from raftchaos.experiments.suites import ResolvedSuite
 from raftchaos.experiments.validation.document import check_structure, resolve_documents
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS
-from raftchaos.suites.planning.suite_cells import SuiteCell, cell_document, suite_cells
+from raftchaos.suites.planning.suite_cells import PlannedSource, SuiteCell, cell_document, suite_cells
 
 _SAMPLE_DEPENDENCY: Final = "dependency"
 
@@ -49,12 +51,13 @@ def _sample_problems(suite: ResolvedSuite, settings: ServiceSettings) -> list[tu
 
 
 def check_cells(suite: ResolvedSuite, cells: Sequence[SuiteCell]) -> None:
-    """Raise `UsageError` if a suite has too many cells, or a window in which one of them can never run."""
+    """Raise `UsageError` if a suite has too many cells, or if one of them could never run or pass its checks."""
     if len(cells) > MAX_SUITE_CELLS:
         raise UsageError(
             f"the suite {suite.name} has {len(cells):,} cells, expected at most {MAX_SUITE_CELLS:,}",
             hint="delete some services from it, and let `raftchaos init --all` add them to a suite in a further folder",
         )
+    _check_loopback_checks(suite, cells)
     if suite.window_seconds is None or not cells:
         return
     overhead_seconds = WINDOW_MARGIN_MS / 1000 + (DEFAULT_WATCH_SECONDS if suite.covers_system else 0)
@@ -68,3 +71,15 @@ def check_cells(suite: ResolvedSuite, cells: Sequence[SuiteCell]) -> None:
             f"{example}",
             hint=f"set windowSeconds to at least {longest.estimated_seconds + overhead_seconds:.0f}, or skip them",
         )
+
+
+def _check_loopback_checks(suite: ResolvedSuite, cells: Sequence[SuiteCell]) -> None:
+    """Raise `UsageError` for a check that would mean another server in each cell, as it runs beside the service."""
+    placements = {cell.source.plan.service.nodes for cell in cells if isinstance(cell.source, PlannedSource)} - {()}
+    for number, check in enumerate(suite.plan.checks, 1):
+        host = urlsplit(check.url).hostname or ""
+        if len(placements) > 1 and check.node is None and is_loopback(host):
+            raise UsageError(
+                f"check {number} of the suite {suite.name} requests {host}, but the services run on different nodes",
+                hint="add `node: NAME` to the check, or use a host name that all nodes can reach",
+            )

@@ -2,6 +2,9 @@
 
 import json
 from collections.abc import Iterable, Mapping
+from functools import partial
+
+from msgspec.structs import replace
 
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.seen_services import SeenLink, SeenService
@@ -34,10 +37,12 @@ def plan_service(
     Raises:
         UsageError: The audit is invalid.
     """
+    system = system.with_host_names([settings])
     name = system.full_name(settings.name)
+    settings = _with_full_names(settings, name, system)
     service = system.services.get(name) or _unseen_service(name)
     links = {link.dependency: link for link in service.links}
-    listed = sorted(set(map(system.full_name, settings.dependencies)) - {name})
+    listed = sorted(set(settings.dependencies) - {name})
     tested = [dependency for dependency in listed if not exclusions.excludes_link(name, dependency)]
     application = _decode(settings.application)
     audit = _decode(settings.audit)
@@ -56,8 +61,21 @@ def plan_service(
         audit_load=None if audit is None else audit_load(audit, application),
         outage_seconds=settings.outage_seconds or suite.outage_seconds,
         other_dependencies=frozenset({*links, *listed}.difference(tested)),
-        restart_command=_restart_command(settings, name, system),
+        restart_command=_restart_command(settings, name),
         namespace=suite.namespace,
+    )
+
+
+def _with_full_names(settings: ServiceSettings, service: str, system: SeenSystem) -> ServiceSettings:
+    """Return the settings of a service with the full names of its dependencies, in the order of the suite's file."""
+    full_name = partial(system.dependency_name, service)
+    return replace(
+        settings,
+        dependencies=tuple(dict.fromkeys(map(full_name, settings.dependencies))),
+        optional=tuple(map(full_name, settings.optional)),
+        http=tuple(map(full_name, settings.http)),
+        dns_names={full_name(key): host_name for key, host_name in settings.dns_names.items()},
+        restart_commands={full_name(key): command for key, command in settings.restart_commands.items()},
     )
 
 
@@ -86,25 +104,25 @@ def _unseen_link(service: SeenService, dependency: str, system: SeenSystem) -> S
 def _dependency(link: SeenLink, settings: ServiceSettings, system: SeenSystem) -> Dependency:
     name = link.dependency
     server = system.services.get(name)
-    is_declared_http = name in map(system.full_name, settings.http)
-    host_names = {system.full_name(key): host_name for key, host_name in settings.dns_names.items()}
+    is_declared_http = name in settings.http
     return Dependency(
         name=name,
         protocol="http" if is_declared_http else link.protocol,
         node=link.node,
-        is_optional=name in map(system.full_name, settings.optional),
+        is_optional=name in settings.optional,
         speaks_http=is_declared_http or link.speaks_http,
         server_nodes=link.server_nodes,
         has_lasting_connections=link.has_lasting_connections,
         is_idle=link.is_idle,
         kind=None if server is None else server.kind,
-        restart_command=_restart_command(settings, name, system),
-        host_name=host_names.get(name, link.host_name),
+        restart_command=_restart_command(settings, name),
+        host_name=settings.dns_names.get(name, link.host_name),
+        addresses=link.addresses,
         is_looked_up=link.host_name is not None,
+        list_index=settings.dependencies.index(name),
         is_system_program=server is not None and is_system_program(server),
     )
 
 
-def _restart_command(settings: ServiceSettings, name: str, system: SeenSystem) -> tuple[str, ...]:
-    commands = {system.full_name(key): command for key, command in settings.restart_commands.items()}
-    return split_command(commands.get(name, "")) or ()
+def _restart_command(settings: ServiceSettings, name: str) -> tuple[str, ...]:
+    return split_command(settings.restart_commands.get(name, "")) or ()

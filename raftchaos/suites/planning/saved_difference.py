@@ -13,6 +13,7 @@ from raftchaos.suites.planning.selection import Exclusions
 
 def find_deleted(suite: ResolvedSuite, saved_cells: Iterable[PlannedCell], system: SeenSystem) -> list[SystemPart]:
     """Return the services and links of some saved cells that a suite neither lists nor excludes."""
+    system = system.as_named_by(suite.plan)
     listed = listed_dependencies(suite, system)
     exclusions = Exclusions(suite.plan, system)
     deleted = []
@@ -39,6 +40,7 @@ def find_withdrawn(
         cells: The cells of that suite.
         kept_names: Its `savedExperiments`, which are not among those cells.
     """
+    system = system.as_named_by(suite.plan)
     listed = listed_dependencies(suite, system)
     exclusions = Exclusions(suite.plan, system)
     places = {_place(cell.position, system) for cell in cells if cell.position is not None}
@@ -61,8 +63,8 @@ def find_withdrawn(
 
 
 def _full_position(position: CellPosition, system: SeenSystem) -> CellPosition:
-    dependency = position.dependency and system.full_name(position.dependency)
-    return CellPosition(system.full_name(position.service), dependency, position.fault)
+    service, dependency = system.full_link(position.service, position.dependency)
+    return CellPosition(service, dependency, position.fault)
 
 
 def _place(position: CellPosition, system: SeenSystem) -> tuple[str, str | None, CellEvent | None]:

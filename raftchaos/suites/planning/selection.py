@@ -6,9 +6,11 @@ from typing import NamedTuple
 
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.suite_plan import CellEvent, CellSelector, SuitePlan, event_of
-from raftchaos.faults.catalog import dns_failure
 from raftchaos.faults.parameters.common_parameters import is_address
-from raftchaos.suites.planning.discovery_memory import SeenSystem
+from raftchaos.faults.parameters.network_parameters import NetworkParameters
+from raftchaos.faults.spec.registry import traits_of
+from raftchaos.faults.spec.resolved import ResolvedFault
+from raftchaos.suites.planning.discovery_memory import SeenSystem, host_of
 
 
 class _Rule(NamedTuple):
@@ -22,6 +24,7 @@ class Selectors:
     """The entries of `skip` or of `accepted`, by the full names of their services."""
 
     def __init__(self, selectors: Iterable[CellSelector], system: SeenSystem) -> None:
+        self._system = system
         self._rules: dict[str | None, list[_Rule]] = defaultdict(list)
         for selector in selectors:
             rule = _Rule(selector, None if selector.dependency is None else system.all_names(selector.dependency))
@@ -31,11 +34,15 @@ class Selectors:
     def matching(self, service: str, dependency: str | None, event: CellEvent | None) -> Iterator[CellSelector]:
         """Yield the entries that select a cell. Without an event, they must select a whole link or service."""
         for selector, dependencies in (*self._rules.get(service, ()), *self._rules.get(None, ())):
-            # A service has one cell for DNS, whose dependency may change with what discovery sees.
-            is_dns_cell = selector.event is event is CellEvent.DNS_FAILS
-            has_dependency = dependencies is None or is_dns_cell or _is_among(dependency, dependencies)
-            if has_dependency and selector.event in (None, event):
+            if selector.event not in (None, event):
+                continue
+            if dependencies is None or _is_among(dependency, dependencies):
                 yield selector
+            elif selector.event is CellEvent.DNS_FAILS:
+                # A service has one cell for DNS, which stands for all of its dependencies.
+                called = (link.dependency for link in self._system.links_of(service))
+                if selector.service is not None or any(_is_among(each, dependencies) for each in called):
+                    yield selector
 
     def selects(self, service: str, dependency: str | None = None, event: CellEvent | None = None) -> bool:
         """Return whether `matching` yields anything."""
@@ -46,14 +53,17 @@ class Exclusions:
     """What a suite must not affect."""
 
     def __init__(self, plan: SuitePlan, system: SeenSystem) -> None:
-        system = system.within(plan.namespace)
+        system = system.as_named_by(plan)
         self._system = system
         self._never = {full_name for name in plan.never for full_name in system.all_names(name)}
         self._skipped = Selectors(plan.skip, system)
 
     def is_protected(self, name: str | None) -> bool:
         """Return whether `never` has a service or a dependency."""
-        return name is not None and _is_among(self._system.full_name(name), self._never)
+        if name is None or not self._never:
+            return False
+        names = self._system.names_of_address(name) if is_address(name) else {self._system.full_name(name)}
+        return any(_is_among(each, self._never) for each in names)
 
     def excludes_service(self, service: str) -> bool:
         """Return whether a service gets no cell at all."""
@@ -72,6 +82,8 @@ class Exclusions:
 
     def reaches_protected(self, service: str, dependency: str | None, event: CellEvent | None) -> bool:
         """Return whether an event breaks more connections than those of its link, and a protected service has some."""
+        if self._shares_protected_address(service, dependency):
+            return True
         match event:
             case CellEvent.RESTART:
                 return self._has_protected_caller(dependency or service)
@@ -85,23 +97,46 @@ class Exclusions:
                 return False
 
     def excludes_experiment(self, experiment: ResolvedOrchestration) -> bool:
-        """Return whether a handwritten experiment has an excluded cell, or a fault that names something protected."""
+        """Return whether a handwritten experiment has an excluded cell, or a fault on something protected."""
         if (cell := experiment.cell) is not None:
-            service = self._system.full_name(cell.service)
-            dependency = cell.dependency and self._system.full_name(cell.dependency)
+            service, dependency = self._system.full_link(cell.service, cell.dependency)
             if self.excludes_cell(service, dependency, event_of(cell.dependency, cell.fault)):
                 return True
-        for fault in (fault for step in experiment.steps for fault in step.faults):
-            target = fault.target_service
-            if any(map(self.is_protected, (target, fault.common.service, fault.common.dependency))):
-                return True
-            if (
-                fault.type == dns_failure.FAULT.type
-                and target
-                and self._calls_protected(self._system.full_name(target))
-            ):
-                return True
-        return False
+        faults = (fault for step in experiment.steps for fault in step.faults)
+        return bool(self._never) and any(
+            self._names_protected(fault) or self._cuts_off_protected(fault) for fault in faults
+        )
+
+    def _names_protected(self, fault: ResolvedFault) -> bool:
+        hosts = _remote_hosts(fault)
+        if fault.common.external_host is not None:
+            hosts.append(fault.common.external_host)
+        on_hosts = (name for host in hosts for name in self._system.all_names(host))
+        return any(map(self.is_protected, (fault.common.service, fault.common.dependency, *on_hosts)))
+
+    def _cuts_off_protected(self, fault: ResolvedFault) -> bool:
+        """Return whether a fault breaks the connections of something protected that it does not name."""
+        full_name = self._system.full_name
+        common = fault.common
+        if fault.restarted_name is not None:
+            return self._has_protected_caller(full_name(fault.restarted_name))
+        if common.service is None:  # The fault affects every caller.
+            return common.dependency is not None and self._has_protected_caller(full_name(common.dependency))
+        service, dependency = self._system.full_link(common.service, common.called)
+        if dependency is not None:
+            return self._shares_protected_address(service, dependency)
+        if traits_of(fault.type).breaks_lookups:
+            return self._calls_protected(service)
+        affects_all_links = _selects_packets(fault) and not _remote_hosts(fault)
+        return affects_all_links and (self._has_protected_caller(service) or self._calls_protected(service))
+
+    def _shares_protected_address(self, service: str, dependency: str | None) -> bool:
+        """Return whether a service reaches something protected at an address of a dependency, as behind a gateway."""
+        if not self._never or dependency is None or not is_address(dependency):
+            return False
+        links = self._system.links_of(service)
+        addresses = {address for link in links if link.dependency == dependency for address in link.addresses}
+        return any(not addresses.isdisjoint(link.addresses) and self.is_protected(link.dependency) for link in links)
 
     def _has_protected_caller(self, service: str) -> bool:
         return bool(self._never) and any(map(self.is_protected, self._system.callers_of(service)))
@@ -110,8 +145,18 @@ class Exclusions:
         return bool(self._never) and any(self.is_protected(link.dependency) for link in self._system.links_of(service))
 
 
+def _selects_packets(fault: ResolvedFault) -> bool:
+    return issubclass(traits_of(fault.type).parameters, NetworkParameters)
+
+
+def _remote_hosts(fault: ResolvedFault) -> list[str]:
+    """Return the `hosts` to which a packet fault is limited."""
+    hosts = fault.parameters.get("hosts", ()) if _selects_packets(fault) else ()
+    return [hosts] if isinstance(hosts, str) else list(hosts)
+
+
 def _is_among(name: str | None, names: Collection[str]) -> bool:
     """Return whether some names include a service, or a dependency with or without its port."""
     if name is None:
         return False
-    return name in names or (is_address(name) and name.rpartition(":")[0].strip("[]") in names)
+    return name in names or (is_address(name) and host_of(name) in names)

@@ -24,6 +24,7 @@ from raftchaos.common.schema.names import sanitize_name
 from raftchaos.experiments.cells import CellPosition, FaultKind
 from raftchaos.experiments.resolved import SERVICE_RECOVERY_TIMEOUT_SECONDS, seed_of_name
 from raftchaos.experiments.spec.documents import API_VERSION
+from raftchaos.experiments.suite_plan import CheckSettings
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
@@ -31,6 +32,7 @@ from raftchaos.onboarding.http_request import Json
 from raftchaos.probes.catalog import http, service
 from raftchaos.probes.spec.application import EVERY_REQUEST
 from raftchaos.suites.planning.dependency_events import EVENT_BUILDERS, IDLE_LINK_EVENTS, Event, fault_step
+from raftchaos.suites.planning.literal_text import literal_spec
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 
 _HANG_SECONDS: Final = 10
@@ -135,10 +137,12 @@ def _with_other_targets(spec: Json, targets: Json) -> Json:
 
     Without `from`, a probe or a load of a loopback address runs beside the `service` probe.
     """
-    probes = [
-        {**probe, "from": "one"} if probe.get("type") == service.PROBE.type else _without(probe, "from")
-        for probe in spec["steadyState"]
-    ]
+    probes = []
+    for probe in spec["steadyState"]:
+        if probe.get("type") == service.PROBE.type:
+            probes.append({**probe, "from": "one"})
+        else:
+            probes.append(_without(probe, "from") if probe.get("from") == "targets" else probe)
     other_fields = _without(spec, "targetNodes", "targetPods")
     if "load" in spec:
         other_fields["load"] = [_without(load, "from") for load in spec["load"]]
@@ -186,13 +190,20 @@ def _probes(plan: ServicePlan, observed: Json, *, must_keep_working: bool) -> li
     name = f"service {sanitize_name(plan.service.name)}"[: limits.MAX_NAME_LENGTH].strip()
     probes: list[Json] = [{"name": name, "type": service.PROBE.type, "parameters": observed}]
     probes += [{"objective": objective} for objective in plan.objectives]
-    for number, url in enumerate(plan.checks, 1):
-        probes.append({"name": f"suite check {number}", "type": http.PROBE.type, "parameters": {"url": url}})
+    probes += [_check_probe(number, check) for number, check in enumerate(plan.checks, 1)]
     if plan.has_application:
         probes.append({"request": EVERY_REQUEST})
     if plan.instance_parameters is not None:
         probes.append({"name": "instance", **_instance_requests(plan)})
     return probes if must_keep_working else [{**probe, "during": ["before", "after"]} for probe in probes]
+
+
+def _check_probe(number: int, check: CheckSettings) -> Json:
+    """Return the probe for a check of the suite. Reports show only its name, which cannot have the URL's slashes."""
+    server = urlsplit(check.url).netloc.rpartition("@")[2]
+    name = f"check {number} of {server}"[: limits.MAX_NAME_LENGTH]
+    probe: Json = {"name": name, "type": http.PROBE.type, "parameters": {"url": check.url}}
+    return probe if check.node is None else {**probe, "from": {"names": [check.node]}}
 
 
 def _instance_requests(plan: ServicePlan) -> Json:
@@ -218,7 +229,7 @@ def _experiment(plan: ServicePlan, position: CellPosition, spec: Json) -> Planne
     name = experiment_name(position, plan.other_dependencies.union(each.name for each in plan.dependencies))
     metadata = {"name": name, **namespace, "annotations": position.to_annotations()}
     document = {"apiVersion": API_VERSION, "kind": "ChaosOrchestration", "metadata": metadata}
-    return PlannedExperiment(position, {**document, "spec": _with_deadline(spec)})
+    return PlannedExperiment(position, {**document, "spec": literal_spec(_with_deadline(spec), plan.application)})
 
 
 def _with_deadline(spec: Json) -> Json:

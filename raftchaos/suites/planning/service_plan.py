@@ -1,9 +1,10 @@
-"""The facts about a running service and its dependencies that `init --service` has from discovery and the user."""
+"""The facts about a running service and its dependencies, from discovery and from the user's settings."""
 
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.cluster.state.seen_services import SeenService
+from raftchaos.experiments.suite_plan import CheckSettings
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.http_request import Json
@@ -57,8 +58,12 @@ class Dependency(NamedTuple):
     """The command from the peer's plug-in folder that restarts it, if the user has given one."""
     host_name: str | None = None
     """The name by which the service finds it in DNS, if a lookup was seen or the user has given it."""
+    addresses: tuple[str, ...] = ()
+    """For a dependency without a peer, the addresses that the service has dialed, as HOST:PORT."""
     is_looked_up: bool = False
     """Whether a lookup of its name was seen, so that the service does not only look it up at its start."""
+    list_index: int = 0
+    """Its place among the `dependencies` in the service's settings."""
     is_system_program: bool = False
     """Whether it belongs to the platform. A restart of Docker, for one, would take down every container."""
 
@@ -89,8 +94,8 @@ class ServicePlan(NamedTuple):
     application: Json | None = None
     """The spec of the Application whose requests are probed."""
     objectives: Sequence[str] = ()
-    checks: Sequence[str] = ()
-    """The URLs that the users of the whole system need."""
+    checks: Sequence[CheckSettings] = ()
+    """The requests that the users of the whole system need."""
     consents: frozenset[Consent] = frozenset()
     instance_parameters: Json | None = None
     """The parameters with which an `http` probe reaches the instance on its own node, whichever that is."""
@@ -130,8 +135,12 @@ class ServicePlan(NamedTuple):
 
     @property
     def first_looked_up(self) -> Dependency | None:
-        """The first dependency with traffic whose name the service was seen to look up, if any."""
-        return next((each for each in self.dependencies if each.is_looked_up and not self.lacks_traffic(each)), None)
+        """The first listed dependency with traffic whose name the service was seen to look up, if any.
+
+        The cell for DNS is named after it. `init --all` appends new links, so these do not rename the cell.
+        """
+        looked_up = (each for each in self.dependencies if each.is_looked_up and not self.lacks_traffic(each))
+        return min(looked_up, key=lambda each: each.list_index, default=None)
 
     def lacks_traffic(self, dependency: Dependency) -> bool:
         """Return whether a link will be idle during the experiments. An audit gives work to a service without any."""

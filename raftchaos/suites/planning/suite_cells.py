@@ -26,6 +26,7 @@ from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.http_request import Json
 from raftchaos.suites.planning.discovery_memory import SeenSystem
 from raftchaos.suites.planning.estimate import estimate_planned_seconds, estimate_seconds
+from raftchaos.suites.planning.literal_text import as_literal
 from raftchaos.suites.planning.planner import plan_service
 from raftchaos.suites.planning.selection import Exclusions, Selectors
 from raftchaos.suites.planning.service_experiments import PlannedExperiment, plan_experiments
@@ -69,7 +70,7 @@ def suite_cells(suite: ResolvedSuite, seen: SeenServices, environments: Mapping[
     Args:
         environments: The environment of each node that is restricted to one.
     """
-    system = SeenSystem(seen).within(suite.plan.namespace)
+    system = SeenSystem(seen).as_named_by(suite.plan)
     exclusions = Exclusions(suite.plan, system)
     handwritten = [
         _handwritten_cell(suite, experiment)
@@ -96,7 +97,7 @@ def suite_cells(suite: ResolvedSuite, seen: SeenServices, environments: Mapping[
 
 def service_plans(plan: SuitePlan, system: SeenSystem, environments: Mapping[str, str]) -> Iterator[ServicePlan]:
     """Yield the plan of each service of a suite that is not excluded."""
-    system = system.within(plan.namespace)
+    system = system.as_named_by(plan)
     exclusions = Exclusions(plan, system)
     for settings in plan.services or ():
         if not exclusions.excludes_service(system.full_name(settings.name)):
@@ -106,8 +107,8 @@ def service_plans(plan: SuitePlan, system: SeenSystem, environments: Mapping[str
 def _place(cell: CellDefinition, system: SeenSystem) -> tuple[str, str | None, str]:
     """Return what a handwritten experiment must share with a planned cell in order to replace it."""
     has_dependency = event_of(cell.dependency, cell.fault) is not CellEvent.DNS_FAILS
-    dependency = system.full_name(cell.dependency) if has_dependency and cell.dependency else None
-    return system.full_name(cell.service), dependency, str(cell.fault)
+    service, dependency = system.full_link(cell.service, cell.dependency if has_dependency else None)
+    return service, dependency, str(cell.fault)
 
 
 def _handwritten_cell(suite: ResolvedSuite, experiment: ResolvedOrchestration) -> SuiteCell:
@@ -169,8 +170,7 @@ def _completed(cell: SuiteCell, accepted: Selectors, exclusions: Exclusions, sys
 
 def acceptance_of(definition: CellDefinition, accepted: Selectors, system: SeenSystem) -> str | None:
     """Return the reason for which a suite, or else the cell's own experiment, accepts a failure of a cell."""
-    service = system.full_name(definition.service)
-    dependency = definition.dependency and system.full_name(definition.dependency)
+    service, dependency = system.full_link(definition.service, definition.dependency)
     selector = next(accepted.matching(service, dependency, event_of(dependency, definition.fault)), None)
     return definition.acceptance if selector is None else selector.reason
 
@@ -191,7 +191,7 @@ def self_contained(document: Json, application: Json | None) -> Json:
     if application is not None:
         origin = Origin(document["metadata"]["name"])
         problems = Problems()
-        application_document = RawDocument({"spec": application}, origin)
+        application_document = RawDocument({"spec": as_literal(application)}, origin)
         expanded = expand_references(RawDocument(document, origin), application_document, problems).data
         problems.raise_if_any()
     return dict(json.loads(json.dumps(expanded)))

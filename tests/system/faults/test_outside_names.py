@@ -118,6 +118,20 @@ def test_the_experiments_of_init_reach_a_name_with_two_addresses(
         assert event == "new-address" or cell["outcome"] == "degradedAndRecovered", (event, cell)
 
 
+def test_a_name_that_only_the_user_knows_is_cut_off_at_all_its_addresses(a: Host, b: Host) -> None:
+    serve_names(a, b, FIRST, SECOND)
+    Program(b, "cache", "cache 7008", script=web_program.__file__)
+    Program(a, "shop", "shop 8080 cache.test 7008", uid=2001, script=web_program.__file__)
+    Program(a, "customers", f"browse {URL}", uid=2002, script=web_program.__file__)
+    wait_until(lambda: a.attempt(f"curl -fs -o /dev/null {URL}").exit_code == 0, TIMEOUT, "the shop works")
+
+    address = link_of(a, "shop").dependency
+    assert address in (f"{FIRST}:7008", f"{SECOND}:7008")
+    a.run(f"raftchaos init --service shop --url {URL} --dns-name {address} cache.test < /dev/null")
+    cell = run_cell(a, "short-outage")
+    assert (cell["position"]["dependency"], cell["outcome"]) == ("cache.test:7008", "degradedAndRecovered"), cell
+
+
 def test_a_pool_is_named_by_its_configuration_and_keeps_the_name_when_that_moves(a: Host, b: Host) -> None:
     serve_names(a, b, FIRST)
     Program(b, "store", "serve :: 7003")

@@ -343,7 +343,7 @@ def test_faults_last_long_enough_for_an_objective(project: Project, monkeypatch:
     ("advice", "cell"),
     [
         ("http", "shop-10-0-0-9-80-errors"),
-        ("dnsNames", "shop-10-0-0-9-80-new-address"),
+        ("dnsNames", "shop-db-example-80-new-address"),
         ("restartCommands", "shop-10-0-0-9-80-restart"),
     ],
 )

@@ -79,3 +79,25 @@ def test_deleting_all_experiments_starts_over(tmp_path: Path) -> None:
     files = write_shop(tmp_path)
     shutil.rmtree(tmp_path / "experiments")
     assert write_shop(tmp_path) == files
+
+
+def test_deletions_and_acceptances_follow_an_address_to_its_host_name(tmp_path: Path) -> None:
+    def write(*dependencies: Dependency) -> list[Path]:
+        experiments = list(plan_experiments(ServicePlan(seen_service("shop"), dependencies)))
+        write_experiments(tmp_path, "shop", experiments, {}, force=True, dependencies=dependencies)
+        return sorted(tmp_path.glob("experiments/*.yaml"))
+
+    addresses = {"bank:443": "10.0.0.8:443", "db:5432": "10.0.0.9:5432"}
+    for file in write(*(Dependency(address, None, "a") for address in addresses.values())):
+        if "-443-" in file.name or file.name.endswith("-down.yaml"):
+            file.unlink()
+        elif file.name.endswith("-slow.yaml"):
+            file.write_text(file.read_text().replace("annotations:\n", "annotations:\n    raftchaos.io/accepted: ok\n"))
+    named = [Dependency(name, None, "a", host_name="x", addresses=(address,)) for name, address in addresses.items()]
+    for _ in range(2):
+        assert {file.name: read_acceptance(file) for file in write(*named)} == {
+            "1-shop-db-5432-slow.yaml": "ok",
+            "1-shop-db-5432-short-outage.yaml": None,
+            "6-shop-db-5432-failover.yaml": None,
+            "7-shop-db-5432-new-address.yaml": None,
+        }

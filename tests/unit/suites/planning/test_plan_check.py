@@ -9,7 +9,7 @@ from raftchaos.common.errors import InvalidDocument, UsageError
 from raftchaos.experiments.suite_plan import MAX_SUITE_CELLS
 from raftchaos.suites.planning.plan_check import check_cells, check_settings
 from raftchaos.suites.planning.suite_cells import suite_cells
-from tests.support.service_maps import APPLICATION
+from tests.support.service_maps import APPLICATION, seen_service
 from tests.support.suite_specs import listing, suite_with
 
 AUDIT = {"url": "http://shop.example/{record}", "read": "/done"}
@@ -48,3 +48,16 @@ def test_a_window_that_is_too_short_is_refused_with_one_that_fits() -> None:
         check_cells(suite, cells)
     (seconds,) = re.findall(r"\d+", str(caught.value.hint))
     check_cells(suite_with(services=listing("shop db"), windowSeconds=int(seconds)), cells)
+
+
+def test_a_loopback_check_needs_a_node_if_the_services_run_on_different_ones() -> None:
+    def check(mail_node: str, **fields: str) -> None:
+        suite = suite_with(services=listing("shop db", "mail db", "unseen db"), checks=[fields])
+        seen = {"shop": seen_service("shop", "a"), "mail": seen_service("mail", mail_node)}
+        check_cells(suite, suite_cells(suite, seen, {}))
+
+    check("a", url="http://localhost/")
+    check("b", url="http://localhost/", node="a")
+    check("b", url="http://shop.example/")
+    with pytest.raises(UsageError, match="requests localhost, but the services run on different nodes"):
+        check("b", url="http://localhost/")

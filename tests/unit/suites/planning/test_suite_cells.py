@@ -43,7 +43,7 @@ def cells(seen: SeenServices = SEEN, **spec: Any) -> dict[str, SuiteCell]:
 @pytest.mark.parametrize("name", ["billing", "billing.service"])
 def test_nothing_reaches_what_is_in_never(name: str) -> None:
     lost = cells().keys() - cells(never=[name]).keys()
-    assert lost == {cell for cell in cells() if "billing" in cell} | {"shop-db-restart"}
+    assert lost == {cell for cell in cells() if "billing" in cell} | {"shop-db-restart", "shop-db-dns-failure"}
     assert not any("dns" in cell for cell in cells(never=[name]) if cell.startswith("shop"))
 
 
@@ -53,11 +53,40 @@ def test_never_also_stops_a_handwritten_experiment_without_a_cell() -> None:
 
 
 @pytest.mark.parametrize(
+    ("fault", "parameters", "is_excluded"),
+    [
+        ("packet_reject", {"externalHost": "bank.example"}, True),
+        ("packet_reject", {"hosts": ["other.example", "bank.example"]}, True),
+        ("packet_reject", {"hosts": "other.example"}, False),
+        ("process_restart", {"dependency": "db"}, True),
+        ("process_restart", {"dependency": "smtp"}, False),
+        ("partition", {"service": "shop"}, True),
+        ("partition", {"service": "db"}, True),
+        ("partition", {"service": "mail"}, False),
+        ("partition", {"service": "shop", "dependency": "db"}, False),
+        ("partition", {"dependency": "db"}, True),
+        ("dns_failure", {"service": "shop"}, True),
+        ("dns_failure", {"service": "db"}, False),
+    ],
+)
+def test_never_stops_a_handwritten_fault_that_breaks_its_connections(
+    fault: str, parameters: dict[str, Any], is_excluded: bool
+) -> None:
+    step = {"name": "fault", "scenario": fault, "durationSeconds": 30, "parameters": parameters}
+    spec = {"steps": [step], "safety": {"allow": ["restartDependency"]}}
+    experiment = handwritten("mine", "shop db", None) | {"spec": spec}
+    assert (
+        "mine" not in cells(services={}, experiments=[experiment], never=["billing", "bank.example"])
+    ) == is_excluded
+
+
+@pytest.mark.parametrize(
     ("selector", "expected"),
     [
         ({"service": "shop.service", "dependency": "db.service", "event": "Long-Outage"}, {"shop-db-down"}),
         ({"dependency": "db", "event": "down"}, {"shop-db-down", "billing-db-down"}),
-        ({"service": "shop", "dependency": "db", "event": "DNS fails"}, {"shop-billing-dns-failure"}),
+        ({"service": "shop", "dependency": "billing", "event": "DNS fails"}, {"shop-db-dns-failure"}),
+        ({"dependency": "smtp", "event": "DNS fails"}, {"mail-smtp-dns-failure"}),
         ({"service": "mail"}, {name for name in cells() if name.startswith("mail")}),
         ({"service": "unknown"}, set()),
     ],
@@ -70,6 +99,36 @@ def test_skip_and_accepted_select_the_same_cells(selector: dict[str, str], expec
 
 def test_an_unlisted_link_gets_no_fault_not_even_through_dns() -> None:
     assert not [name for name in cells(services=listing("shop db")) if "billing" in name or "dns" in name]
+
+
+def test_a_link_that_is_added_leaves_the_cell_for_dns_where_it_is() -> None:
+    before = cells(system_of("shop db"), services=listing("shop db"))
+    after = cells(system_of("shop db", "shop bank"), services=listing("shop db", "shop bank"))
+    assert "shop-db-dns-failure" in before.keys() & after.keys()
+
+
+@pytest.mark.parametrize("text", ["{{ 6 * 7 }}", "a{{{b", "no", "007"])
+def test_names_commands_and_urls_stay_text(text: str) -> None:
+    url = f"http://shop.example/{text.replace(' ', '')}"
+    settings = {"dependencies": [f"{text}x"], "restartCommands": {f"{text}x": f"again '{text}'"}}
+    settings |= {"application": {**APPLICATION, "requests": [{"name": "save", "path": "/", "body": text}]}}
+    suite = suite_with(services={"shop": settings}, checks=[{"url": url}], allow=["restartDependency"])
+    restart = next(cell for cell in suite_cells(suite, SEEN, {}) if cell.definition.fault == "restart")
+    for experiment in (resolve_cell(suite, restart), parse_submission(cell_document(restart), "the printed cell")):
+        parameters = experiment.steps[0].faults[0].parameters
+        assert (parameters["dependency"], parameters["command"]) == (f"{text}x", ["again", text])
+        _, check, request = experiment.steady_state
+        assert (check.parameters["url"], request.parameters["body"]) == (url, text)
+
+
+def test_a_check_is_named_by_its_url_and_stays_on_its_node() -> None:
+    suite = suite_with(
+        services=listing("shop db"),
+        allow=ALL_CONSENTS,
+        checks=[{"url": "http://ada:secret@127.0.0.1:8080/cart?key=1", "node": "b"}],
+    )
+    checks = [resolve_cell(suite, cell).steady_state[1] for cell in suite_cells(suite, SEEN, {})]
+    assert {(check.name, check.source_nodes.names) for check in checks} == {("check 1 of 127.0.0.1:8080", ("b",))}
 
 
 def test_a_handwritten_experiment_replaces_its_cell_under_any_name() -> None:
@@ -139,7 +198,7 @@ SPECS = st.fixed_dictionaries(
         "windowSeconds": st.sampled_from([7200, 90.5]),
         "maxResultAgeDays": st.integers(1, 99),
         "allow": CONSENTS,
-        "checks": st.just([{"url": "http://shop.example/cart"}]),
+        "checks": st.just([{"url": "http://shop.example/cart"}, {"url": "http://localhost/", "node": "a"}]),
         "outageSeconds": st.integers(1, 3600),
         "never": st.lists(NAMES, max_size=1),
         "skip": st.lists(SELECTORS, max_size=2),
