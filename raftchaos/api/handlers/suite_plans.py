@@ -11,14 +11,18 @@ from raftchaos.api.handlers.discovery import watch_and_remember
 from raftchaos.api.handlers.mutations import DOCUMENT_SOURCE, complete_probes
 from raftchaos.api.requests import parse_body
 from raftchaos.client.messages.suite_plans import SuitePlanBody, SuitePlanView, SuiteProposal, SuiteProposalBody
+from raftchaos.cluster.admission.default_targets import check_default_targets
 from raftchaos.cluster.state.cluster_state import ClusterState
-from raftchaos.common.errors import NotFound, UsageError
+from raftchaos.common.errors import NotFound, Refused, UsageError
 from raftchaos.common.hints import InspectWith
-from raftchaos.common.identity.callers import caller_key
+from raftchaos.common.identity.callers import CALLER, caller_key
 from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.common.identity.roles import Role
+from raftchaos.common.schema.errors import spelling_hint
 from raftchaos.common.schema.names import is_name
 from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.experiments.suites import ResolvedSuite, SavedSuite
+from raftchaos.experiments.validation.suite_plan import without_credentials
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS
 from raftchaos.suites.planning.comparison import find_additions, find_untested
 from raftchaos.suites.planning.discovery_memory import SeenSystem
@@ -26,13 +30,14 @@ from raftchaos.suites.planning.planner import environments_of
 from raftchaos.suites.planning.submitted_suite import SubmittedSuite, resolve_submitted_suite
 from raftchaos.suites.planning.suite_cells import PlannedSource, SuiteCell, resolve_cell, suite_cells
 from raftchaos.suites.planning.suite_document import DEFAULT_SUITE_NAME
+from raftchaos.suites.planning.suite_file import add_items
 from raftchaos.suites.report.plan_view import check_runnable, plan_view
 
 
 async def plan_saved_suite(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the cells of a saved suite, and what it leaves out."""
     read = await read_state(context, request)
-    suite = find_suite(read.state, request.match_info["name"]).suite
+    suite = await as_shown_to_caller(find_suite(read.state, request.match_info["name"]).suite)
     view = await compute_view(_plan_view, read.state, suite, context.now_ms(), request.query.get("cell") or None)
     return json_response(replace(view, **read.envelope))
 
@@ -80,6 +85,14 @@ def find_suite(state: ClusterState, name: str) -> SavedSuite:
     return state.suites[name]
 
 
+async def as_shown_to_caller(suite: ResolvedSuite) -> ResolvedSuite:
+    """Return a suite without the values that may be credentials, unless the caller may edit it and so needs them."""
+    caller = CALLER.get()
+    if caller is not None and caller.allows(Role.OPERATOR):
+        return suite
+    return await compute_view(without_credentials, suite)
+
+
 async def resolve_suite(context: Context, document: object, impersonation: Impersonation | None = None) -> SavedSuite:
     """Validate a caller's ChaosSuite, and add the experiments that it takes from the saved suite of its name."""
     submitted = await validate_suite(context, document)
@@ -97,7 +110,17 @@ async def validate_suite(context: Context, document: object) -> SubmittedSuite:
         caller_key(), SubmittedSuite, resolve_submitted_suite, DOCUMENT_SOURCE, document
     )
     await await_write(context, context.services.read_barrier())
+    _check_targets(context.services.state, submitted.saved.suite)
     return submitted
+
+
+def _check_targets(state: ClusterState, suite: ResolvedSuite) -> None:
+    """Raise `Refused` if an experiment that has just arrived names no target, and would hit several hosts at once."""
+    for experiment in suite.experiments:
+        try:
+            check_default_targets(state.nodes, experiment)
+        except Refused as refusal:
+            raise Refused(f"{experiment.name}: {refusal.message}", hint=refusal.hint) from None
 
 
 def complete_suite(state: ClusterState, submitted: SubmittedSuite, impersonation: Impersonation | None) -> SavedSuite:
@@ -113,16 +136,30 @@ async def check_plan(context: Context, suite: ResolvedSuite) -> None:
     """Check that a suite has cells, and that they can run. Watch first if it names a service that was never seen.
 
     Raises:
-        UsageError: There is no cell, there are too many, or the window has no room for one.
+        UsageError: There is no cell, there are too many, the window has no room for one, or a check has no node.
         Refused: A service names an objective that cannot be a probe.
     """
-    system = await compute_view(SeenSystem, context.services.state.seen_services)
+    _check_nodes_of_checks(context.services.state, suite)
+    system = await compute_view(_system_of, context.services.state, suite)
     listed = [system.full_name(settings.name) for settings in suite.plan.services or ()]
     if any(name not in system.services for name in listed) or not all(map(system.knows, suite.plan.never)):
         await watch_and_remember(context, DEFAULT_WATCH_SECONDS)
     cells = await _current_cells(context, suite)
     check_runnable(suite, cells)
     await _check_objectives(context, suite, cells)
+
+
+def _system_of(state: ClusterState, suite: ResolvedSuite) -> SeenSystem:
+    return SeenSystem(state.seen_services).as_named_by(suite.plan)
+
+
+def _check_nodes_of_checks(state: ClusterState, suite: ResolvedSuite) -> None:
+    for check in suite.plan.checks:
+        if check.node is not None and check.node not in state.nodes:
+            raise UsageError(
+                f"a check names the node {check.node}, which the cluster does not have",
+                hint=spelling_hint(check.node, state.nodes),
+            )
 
 
 async def _current_cells(context: Context, suite: ResolvedSuite) -> list[SuiteCell]:
@@ -153,8 +190,7 @@ def _document_to_extend(body: SuiteProposalBody) -> dict[str, Any]:
     document: dict[str, Any] = new_document if body.document is None else body.document
     metadata = {**document["metadata"], "name": body.name or document["metadata"]["name"]}
     spec = dict(document.get("spec") or {})
-    if body.allow:
-        spec["allow"] = list(dict.fromkeys([*_as_list(spec.get("allow")), *(consent.value for consent in body.allow)]))
+    add_items(spec, "allow", (consent.value for consent in body.allow))
     spec["services"] = spec.get("services") or {}
     return {**document, "metadata": metadata, "spec": spec}
 
@@ -163,12 +199,6 @@ def _with_additions(document: Mapping[str, Any], additions: Mapping[str, Sequenc
     services = dict(document["spec"]["services"])
     for name, dependencies in additions.items():
         settings = dict(services.get(name) or {})
-        if dependencies:
-            settings["dependencies"] = [*_as_list(settings.get("dependencies")), *dependencies]
+        add_items(settings, "dependencies", dependencies)
         services[name] = settings
     return {**document, "spec": {**document["spec"], "services": services}}
-
-
-def _as_list(names: str | Sequence[str] | None) -> Sequence[str]:
-    """Return the names in a field that may hold a single one without a list."""
-    return [names] if isinstance(names, str) else names or []

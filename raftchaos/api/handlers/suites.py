@@ -10,6 +10,7 @@ from raftchaos.api.context import Context, await_write, compute_view, json_respo
 from raftchaos.api.handlers.mutations import complete_probes
 from raftchaos.api.handlers.schedules import describe_timing, upcoming_times
 from raftchaos.api.handlers.suite_plans import (
+    as_shown_to_caller,
     check_plan,
     complete_suite,
     find_suite,
@@ -41,7 +42,7 @@ from raftchaos.common.identity.callers import CALLER
 from raftchaos.common.schema.api_body import EmptyBody
 from raftchaos.experiments.schedules import SuiteSchedule
 from raftchaos.experiments.spec.cron import next_due_ms
-from raftchaos.experiments.suites import SavedSuite, SuiteCounts, SystemPart
+from raftchaos.experiments.suites import ResolvedSuite, SavedSuite, SuiteCounts, SystemPart
 from raftchaos.experiments.validation.suite_plan import suite_document
 from raftchaos.suites.report.run_view import matrix_view, run_rows, run_view
 from raftchaos.suites.runs.entries import cells_of_suite
@@ -76,9 +77,10 @@ async def suite(context: Context, request: web.Request) -> web.StreamResponse:
 
 
 async def document(context: Context, request: web.Request) -> web.StreamResponse:
-    """Return a saved suite as a ChaosSuite that can be edited and saved again."""
+    """Return a saved suite as a ChaosSuite that can be edited and saved again. A viewer sees no credential in it."""
     read = await read_state(context, request)
-    view = await compute_view(_document_view, find_suite(read.state, request.match_info["name"]))
+    saved = find_suite(read.state, request.match_info["name"])
+    view = await compute_view(_document_view, saved, await as_shown_to_caller(saved.suite))
     return json_response(replace(view, **read.envelope))
 
 
@@ -257,8 +259,8 @@ def _check_replacement(existing: SavedSuite | None, new: SavedSuite, body: SaveS
         )
 
 
-def _document_view(saved: SavedSuite) -> SuiteDocument:
-    return SuiteDocument(document=suite_document(saved), digest=saved.digest)
+def _document_view(saved: SavedSuite, shown: ResolvedSuite) -> SuiteDocument:
+    return SuiteDocument(document=suite_document(replace(saved, suite=shown)), digest=saved.digest)
 
 
 def _suites_view(state: ClusterState, now_ms: int) -> Suites:

@@ -1,16 +1,19 @@
 """Tests of saving, planning and editing suites over HTTP."""
 
+import json
 from typing import Any
 
 import pytest
 
 from raftchaos.client.messages.suite_plans import LeftOutEvent, LeftOutService, UnknownName
+from raftchaos.cluster.state_machine.commands import SaveSuite
 from raftchaos.common.errors import Conflict, InvalidDocument, NotFound, Refused, UsageError
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.experiments.suite_plan import CellEvent
 from raftchaos.experiments.suites import SystemPart
-from raftchaos.experiments.validation.loader import parse_submission
+from raftchaos.experiments.validation.loader import parse_submission, parse_suite
 from raftchaos.faults.spec.traffic_access import Consent
+from tests.support.api.secured_peer import SecuredPeer, bearer_header
 from tests.support.fakes.fake_peer import ServedPeers
 from tests.support.planned_suites import SHOP_LINKS, show_system, suite_file
 from tests.support.service_maps import APPLICATION
@@ -69,6 +72,38 @@ async def test_an_edit_keeps_the_handwritten_experiments(
         await served.client.run_suite(suite_file(savedExperiments=["other"]))
 
 
+async def test_only_a_saved_experiment_may_hit_all_nodes_without_naming_them(
+    served: ServedPeers, document: dict[str, Any]
+) -> None:
+    document["spec"]["steps"][0]["scenario"] = "cpu_load"
+    suite = suite_file(experiments=[document])
+    for send in (served.client.save_suite, served.client.run_suite, served.client.plan_suite):
+        with pytest.raises(Refused, match="slow-payments: the experiment names no target"):
+            await send(suite)
+    served.peers[0].write(SaveSuite(parse_suite(suite, "a suite of an earlier release")))
+    edited = suite_file(savedExperiments=["slow-payments"], schedule="0 3 * * *")
+    assert (await served.client.save_suite(edited, may_replace=True)).experiments == ("slow-payments",)
+
+
+@pytest.mark.parametrize("view", ["document", "plan?cell=shop-db-restart"])
+async def test_a_viewer_sees_no_credential(secured: SecuredPeer, view: str) -> None:
+    requests = [{"name": "pay", "path": "/pay?sig=secret-1", "method": "POST", "form": {"pin": "secret-2"}}]
+    shop = {
+        "dependencies": ["db"],
+        "restartCommands": {"db": "again --token secret-3"},
+        "application": {**APPLICATION, "headers": {"X-Key": "secret-4"}, "requests": requests},
+        "audit": {"url": "http://ada:secret-5@jobs.example/{record}", "body": "secret-6", "read": "/done?k=secret-7"},
+    }
+    checks = [{"url": "http://ada:secret-8@shop.example/"}]
+    suite = suite_file(services={"shop": shop}, checks=checks, allow=["restartDependency"])
+    secured.peer.write(SaveSuite(parse_suite(suite, "suite.yaml")))
+    for role, expected in (("viewer", []), ("operator", list(range(1, 9)))):
+        headers = bearer_header(secured.token(role))
+        status, body = await secured.ask("GET", f"/api/v1/suites/staging/{view}", headers=headers)
+        assert status == 200
+        assert [number for number in range(1, 9) if f"secret-{number}" in json.dumps(body)] == expected
+
+
 async def test_planned_cells_run_on_behalf_of_the_user(served: ServedPeers, watches: list[int]) -> None:
     user = Impersonation("ada")
     await served.client.save_suite(suite_file(services=SHOP), impersonation=user)
@@ -80,6 +115,8 @@ async def test_planned_cells_run_on_behalf_of_the_user(served: ServedPeers, watc
     [
         ({"services": {}}, UsageError, "has no cell"),
         ({"services": SHOP, "never": ["shop"]}, UsageError, "has no cell"),
+        ({"services": SHOP, "checks": [{"url": "http://localhost/", "node": "node1"}]}, UsageError, "node node1"),
+        ({"services": SHOP, "never": ["billing\n"]}, InvalidDocument, "on one line"),
         ({"services": SHOP, "windowSeconds": 60}, UsageError, "has no room for"),
         ({"services": {"shop": {"dependencies": ["db"], "objectives": ["latency"]}}}, Refused, "objective latency"),
         (
