@@ -93,7 +93,7 @@ def _message(cell: MatrixCell, *, is_planned: bool) -> str:
     if cell.is_carried_over:
         message = f"not tested in this run; {message}"
     if cell.error is not None:
-        message += f"; refused: {cell.error}"
+        message += f": {cell.error}" if cell.status is CellStatus.NOT_RUN else f"; refused: {cell.error}"
     return f"accepted ({cell.acceptance}): {message}" if cell.is_accepted_failure else message
 
 

@@ -90,6 +90,8 @@ def outcome_words(cell: MatrixCell) -> str:
     """Return the words with which the label of a cell begins."""
     if cell.status is CellStatus.GONE:
         return "gone"
+    if cell.status is CellStatus.NOT_RUN and cell.error is not None:
+        return "refused"
     return _OUTCOME_LABELS[cell.outcome] if cell.harm is None else _HARM_LABELS[cell.harm]
 
 

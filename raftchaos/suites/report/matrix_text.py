@@ -8,6 +8,7 @@ from raftchaos.common.text import format_names
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, CellStatus, FaultKind, Harm, MatrixCell
 from raftchaos.reports import fixes
+from raftchaos.reports.text import count_of
 from raftchaos.suites.report.history_text import status_notes
 from raftchaos.suites.report.labels import CHANGED_MARK, cell_label, describe_age, on_one_line, outcome_words
 from raftchaos.verdicts.wording.service_sentences import describe_requests
@@ -26,6 +27,8 @@ EVENT_LABELS: Final = {
 }
 NO_EXPERIMENT: Final = "-"
 """The label of an event that `init` or the user has left out."""
+_MAX_WAITING_ROWS: Final = 12
+"""If more rows than this have nothing but "not run", they would hide the results, so a note counts them."""
 _INSTANCE_LABEL: Final = "one instance"
 _CUT_OFF_LABEL: Final = "cut off"
 """The event at a service's own instance. Its position has the fault of the long outage, which it does not resemble."""
@@ -78,6 +81,9 @@ def build_table(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> Mat
         is_planned: Whether the cells are planned from a suite's file. Advice then names that file, here and below.
     """
     subjects = {(cell.position.service, cell.position.dependency) for cell in cells}
+    waiting = subjects - {(cell.position.service, cell.position.dependency) for cell in cells if not _is_waiting(cell)}
+    hidden = waiting if len(waiting) > _MAX_WAITING_ROWS else set()
+    subjects -= hidden
     present_events = {event_label(cell.position) for cell in cells}
     events = [event for event in (*EVENT_LABELS.values(), _CUT_OFF_LABEL) if event in present_events]
     cells_at = defaultdict(list)
@@ -92,7 +98,14 @@ def build_table(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> Mat
         statuses.append([None, *map(_most_urgent_status, places)])
     has_gaps = any(NO_EXPERIMENT in row for row in rows)
     notes = _notes(cells, has_gaps=has_gaps, is_planned=is_planned)
+    if hidden:
+        notes.insert(0, f"Not shown: {count_of(len(hidden), 'row')} in which no cell has run yet.")
     return MatrixTable(["dependency", *events], rows, statuses, list(map(on_one_line, notes)))
+
+
+def _is_waiting(cell: MatrixCell) -> bool:
+    """Return whether all that is known of a cell is that it has not had its turn."""
+    return cell.status is CellStatus.NOT_RUN and cell.error is None and cell.blocked_by is None
 
 
 def event_label(position: CellPosition) -> str:
@@ -134,7 +147,7 @@ def _notes(cells: Sequence[MatrixCell], *, has_gaps: bool, is_planned: bool) -> 
         notes.append(f"A {CHANGED_MARK} marks a cell that has changed.")
     notes += status_notes(cells, is_planned=is_planned)
     if has_gaps and is_planned:
-        notes.append(f"A {NO_EXPERIMENT} has no cell: the event is impossible there, or the suite's file excludes it.")
+        notes.append(f"A {NO_EXPERIMENT} has no cell, and `raftchaos suite plan` says why.")
     elif has_gaps:
         notes.append(
             f"A {NO_EXPERIMENT} was not tested, because it has no experiment. `init` says why it leaves one out."

@@ -9,11 +9,12 @@ from raftchaos.client.messages.suites import OtherExperiment, RestartView, Suite
 from raftchaos.common.errors import RevertFailed
 from raftchaos.common.text import format_names
 from raftchaos.common.verdict import EXIT_CODES, Verdict
-from raftchaos.experiments.cells import CellStatus
+from raftchaos.experiments.cells import CellStatus, MatrixCell
 from raftchaos.experiments.suites import StopReason, SuiteCounts, SystemPart
 from raftchaos.reports.text import count_of
 from raftchaos.suites.report.labels import on_one_line
 from raftchaos.suites.report.matrix_text import Remark, cell_subject, remarks
+from raftchaos.suites.report.refusal_text import advise_on_refusal
 
 CHANGES_TITLE: Final = "What has changed"
 GAPS_TITLE: Final = "Untested and gone"
@@ -57,13 +58,13 @@ def run_headline(view: SuiteRunView) -> str:
     return headline(view.counts)
 
 
-def _refusals(view: SuiteRunView) -> dict[str, list[str]]:
-    """Return the experiments of the refused cells, by the reason without its full stop."""
-    experiments_by_reason: dict[str, list[str]] = {}
+def _refusals(view: SuiteRunView) -> dict[str, list[MatrixCell]]:
+    """Return the refused cells, by the reason without its full stop."""
+    cells_by_reason: dict[str, list[MatrixCell]] = {}
     for cell in view.cells:
         if cell.error is not None:
-            experiments_by_reason.setdefault(cell.error.removesuffix("."), []).append(cell.experiment)
-    return experiments_by_reason
+            cells_by_reason.setdefault(cell.error.removesuffix("."), []).append(cell)
+    return cells_by_reason
 
 
 def _leading_refusal(view: SuiteRunView) -> str | None:
@@ -134,9 +135,15 @@ def run_notes(view: SuiteRunView) -> list[str]:
     """Return what a reader has to know before trusting the counts of a run, besides its `run_headline`."""
     notes = describe_ending(view.stop_reason, view.exit_code) if view.progress is None else []
     leading_refusal = _leading_refusal(view)
-    for reason, experiments in _refusals(view).items():
+    for reason, cells in _refusals(view).items():
+        sentences = []
         if reason != leading_refusal:
-            notes.append(f"{format_names(experiments)} did not run: {reason}.")
+            sentences.append(f"{format_names([cell.experiment for cell in cells])} did not run: {reason}.")
+        if view.covers_system and len(cells) < len(view.cells):
+            refused = [cell.position for cell in cells]
+            sentences.append(advise_on_refusal(refused, (cell.position for cell in view.cells)))
+        if sentences:
+            notes.append(" ".join(sentences))
     if not view.has_details:
         notes.append("The cluster has kept only the counts of this run.")
     if view.kept_count:

@@ -205,4 +205,4 @@ def test_cells_that_were_refused_for_one_reason_share_a_note() -> None:
     assert summary_text.run_headline(view) == "1 of 1 applicable cell passed (100\xa0%). Not counted: 2 not run."
     (note,) = summary_text.run_notes(view)
     assert SLOW in note
-    assert note.endswith(f"{DOWN} did not run: {WARNING}")
+    assert f"{DOWN} did not run: {WARNING} If that cause is there to stay" in note
