@@ -31,6 +31,7 @@ lazy from raftchaos.cli.signals import cancel_on_signal
 lazy from raftchaos.cli.tasks.attended_suite import run_attended, submit_suite
 lazy from raftchaos.cli.tasks.hints import collect_corrections, unused_proxy_warnings, warn_about_unused_proxies
 lazy from raftchaos.cli.tasks.runner import owned_tasks
+lazy from raftchaos.cli.tasks.suite_dry_runs import describe_dry_runs, dry_run_data, try_cells
 lazy from raftchaos.cli.tasks.suite_output import present_partial_results, present_results
 lazy from raftchaos.cli.tasks.suite_plans import preview_plan
 lazy from raftchaos.cli.tasks.suite_watcher import SuiteResults
@@ -371,10 +372,12 @@ def _dry_run(
     parts += [f"[yellow]{escape(warning)}[/]" for warning in warnings]
     is_accepted = all(preview.accepted for preview in previews)
     if suite is not None and plan is not None:
-        data |= {"estimatedSeconds": plan.estimated_seconds, "plan": plan}
+        dry_runs = call_peer(peers, lambda client: try_cells(client, suite, plan))
+        data |= {"estimatedSeconds": plan.estimated_seconds, "plan": plan, **dry_run_data(dry_runs)}
         may_restart_services = check_suite(suite, documents).suite.may_restart_services
         parts += [*([""] if parts else []), *summary_parts(plan, may_restart_services=may_restart_services)]
-        is_accepted = is_accepted and plan.refusal is None
+        parts += [f"[yellow]{escape(line)}[/]" for line in describe_dry_runs(dry_runs, plan)]
+        is_accepted = is_accepted and plan.refusal is None and not dry_runs.refused and not dry_runs.is_blocked
     show(output, data, *parts)
     return 0 if is_accepted else Refused.spec.exit_code
 

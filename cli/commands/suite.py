@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import shlex
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
 from typing import Any
@@ -22,14 +23,15 @@ from raftchaos.cli.views.suite import (
     suite_parts,
     suites_table,
 )
-from raftchaos.cli.views.suite_plan import full_parts, summary_parts
+from raftchaos.cli.views.suite_plan import full_parts, listing_parts, summary_parts
 from raftchaos.common.errors import Conflict, NotFound, Unreachable, UsageError
 from raftchaos.common.hints import InspectWith, RunCommand
 lazy from raftchaos.cli.signals import cancel_on_signal
 lazy from raftchaos.cli.tasks.current_run import current_run
 lazy from raftchaos.cli.tasks.runner import WaitTimeoutError
+lazy from raftchaos.cli.tasks.suite_dry_runs import DryRuns, describe_dry_runs, dry_run_data, try_cells
 lazy from raftchaos.cli.tasks.suite_output import present_partial_results, present_results
-lazy from raftchaos.cli.tasks.suite_plans import current_plan, find_cell
+lazy from raftchaos.cli.tasks.suite_plans import current_plan, find_cell, narrow_plan
 lazy from raftchaos.cli.tasks.suite_watcher import SuiteResults, SuiteWatcher
 lazy from raftchaos.cli.views.reverts import revert_exit_code, revert_parts
 lazy from raftchaos.client.api_client import Client
@@ -78,7 +80,8 @@ def save(
     """Save a suite.yaml, or a folder with the handwritten experiments beside it.
 
     The cluster plans the cells from that file, so save it again after each edit. The change holds from the next fault
-    on, also in a run that has begun. A suspended schedule stays suspended.
+    on, also in a run that has begun. A suspended schedule stays suspended. Dry runs then show which cells the nodes
+    would refuse.
 
     \b
     Examples:
@@ -90,39 +93,43 @@ def save(
     name = check_suite(document, documents).name
     name_remote_cluster(peers)
 
-    async def save_document(client: Client) -> tuple[SuiteView, SuitePlanView]:
+    async def save_document(client: Client) -> tuple[SuiteView, SuitePlanView, DryRuns]:
         try:
-            return await client.save_suite(document, may_replace=replace), await client.plan_suite(name)
+            suite = await client.save_suite(document, may_replace=replace)
         except Conflict as error:
             if "suite" in error.details:
                 error.hint = f"`raftchaos suite show {name} --document` shows it; add --replace, or rename your suite"
             raise
+        plan = await client.plan_suite(name)
+        return suite, plan, await try_cells(client, name, plan)
 
-    suite, plan = call_peer(peers, save_document)
+    suite, plan, dry_runs = call_peer(peers, save_document)
     show(
         output,
-        {**to_builtins(suite), "plan": plan},
+        {**to_builtins(suite), "plan": plan, **dry_run_data(dry_runs)},
         f"Saved the suite [bold]{escape(suite.name)}[/].",
         *summary_parts(plan, may_restart_services=suite.may_restart_services),
         *saved_parts(suite),
+        *(f"[yellow]{escape(line)}[/]" for line in describe_dry_runs(dry_runs, plan)),
     )
 
 
 @command.command("plan")
 @click.argument("source", metavar="FILE|NAME", shell_complete=complete_suite_or_file)
-@click.argument("words", metavar="[CELL | SERVICE [DEPENDENCY] EVENT]", nargs=-1)
+@click.argument("words", metavar="[CELL | SERVICE [DEPENDENCY] [EVENT]]", nargs=-1)
 @SET_OPTION
 @client_options
 def plan_(source: str, words: tuple[str, ...], settings: tuple[str, ...], peers: str, output: str) -> None:
     """List the cells of a suite, or print the experiment of one.
 
     The suite is a folder or a file if one has that path, and otherwise a saved suite. The list also says what is left
-    out, and why. A printed experiment can run by itself. In the suite's folder, it replaces the planned cell, so you
-    can edit it. Nothing is saved or injected.
+    out, and why. SERVICE and DEPENDENCY narrow it. A printed experiment can run by itself. In the suite's folder, it
+    replaces the planned cell, so you can edit it. Nothing is saved or injected.
 
     \b
     Examples:
       raftchaos suite plan chaos
+      raftchaos suite plan chaos shop
       raftchaos suite plan chaos shop redis long outage > chaos/shop-redis.yaml
       raftchaos suite plan chaos shop-redis-slow | raftchaos run - --wait
     """
@@ -130,13 +137,17 @@ def plan_(source: str, words: tuple[str, ...], settings: tuple[str, ...], peers:
 
     async def fetch(client: Client) -> SuitePlanView:
         plan = await current_plan(client, suite)
-        return await client.plan_suite(suite, cell=find_cell(plan, words).experiment) if words else plan
+        if not words:
+            return plan
+        return narrow_plan(plan, words) or await client.plan_suite(suite, cell=find_cell(plan, words).experiment)
 
     plan = call_peer(peers, fetch)
-    if plan.cell_document is None:
-        show(output, plan, *full_parts(plan))
-    else:
+    if plan.cell_document is not None:
         _show_document(output, plan.cell_document, _CELL_HEADER)
+    elif words:
+        show(output, plan, *listing_parts(plan))
+    else:
+        show(output, plan, *full_parts(plan, shlex.join(["raftchaos", "suite", "plan", source])))
 
 
 @command.command("list")

@@ -25,10 +25,11 @@ from raftchaos.cli.init.watch import WATCH_HINT, Watch, watch_seconds, watch_sys
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.remembered_options import Options
 from raftchaos.cli.tasks.slow_nodes import print_pause
-from raftchaos.client.messages.suite_plans import PlannedCell
+from raftchaos.cli.tasks.suite_dry_runs import DryRuns, try_cells
+from raftchaos.client.messages.suite_plans import PlannedCell, SuitePlanView
 from raftchaos.common.errors import Conflict, NotFound, UsageError
 from raftchaos.common.hints import RunCommand
-from raftchaos.common.text import join_names
+from raftchaos.common.text import format_names, join_names
 from raftchaos.experiments.suites import SystemPart
 from raftchaos.onboarding.credentials import write_secrets
 from raftchaos.onboarding.http_request import Json
@@ -43,6 +44,7 @@ from raftchaos.suites.planning.plan_check import check_settings
 from raftchaos.suites.planning.saved_difference import find_deleted, find_withdrawn
 from raftchaos.suites.planning.service_plan import ServicePlan
 from raftchaos.suites.planning.suite_cells import service_plans
+from raftchaos.suites.planning.suite_document import member_documents, with_contents
 from raftchaos.suites.planning.suite_file import SuiteFile, add_items, as_list, section
 from raftchaos.suites.report.plan_view import plan_view
 
@@ -100,11 +102,18 @@ def init_all(folder: Path, typed: Options, *, password_stdin: bool, peers: str, 
         spec=file.spec,
         converted=converted,
         unlisted=unlisted,
+        dry_runs=try_suite(file, view, peers),
     )
     show_result(result, watch, output)
     kept_names = as_list(file.spec.get("savedExperiments"))
     if withdrawn := list(find_withdrawn(suite, view.cells, saved_cells, kept_names, watch.system)):
         raise _still_saved(result, withdrawn)
+
+
+def try_suite(file: SuiteFile, view: SuitePlanView, peers: str) -> DryRuns:
+    """Ask the nodes whether they would run the cells of a suite."""
+    document = with_contents(file.document, member_documents(file.documents), None)
+    return call_peer(peers, lambda client: try_cells(client, document, view))
 
 
 def _start_from_saved(file: SuiteFile, saved: Mapping[str, Json]) -> None:
@@ -242,7 +251,7 @@ def _nothing_to_test(elsewhere: Mapping[str, str]) -> NotFound:
 
 
 def _still_saved(result: SuiteResult, cells: Sequence[PlannedCell]) -> Conflict:
-    names = join_names([cell.experiment for cell in cells])
+    names = format_names([cell.experiment for cell in cells])
     return Conflict(
         f"the saved suite {result.suite.name} still runs what {result.file} excludes or has deleted: {names}",
         hint=RunCommand("apply the file", save_command(result)),

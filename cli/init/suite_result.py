@@ -1,6 +1,5 @@
 """The output of `raftchaos init --all`. Each note covers all services that it concerns, and advises an edit."""
 
-import math
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence, Set
 from pathlib import Path
@@ -10,13 +9,15 @@ from raftchaos.cli.init.files import print_notes
 from raftchaos.cli.init.folder_conversion import ConvertedFolder
 from raftchaos.cli.init.suite_options import AUDIT_EXAMPLE
 from raftchaos.cli.init.watch import Watch
-from raftchaos.cli.views.output import escape, show
+from raftchaos.cli.tasks.suite_dry_runs import DryRuns, describe_dry_runs, dry_run_data
+from raftchaos.cli.views.output import escape, format_duration, show
 from raftchaos.client.messages.suite_plans import SuitePlanView
 from raftchaos.common.text import format_names, join_names
 from raftchaos.experiments.suite_plan import MAX_SUITE_CELLS
 from raftchaos.experiments.suites import ResolvedSuite, SystemPart
 from raftchaos.faults.results.service_map import DependencyKind
 from raftchaos.onboarding.http_request import Json
+from raftchaos.reports.text import count_of, format_count
 from raftchaos.suites.planning.comparison import Omission
 from raftchaos.suites.planning.left_out_events import LeftOut
 from raftchaos.suites.planning.suite_file import as_list
@@ -92,6 +93,7 @@ class SuiteResult(NamedTuple):
     spec: Json
     converted: ConvertedFolder | None
     unlisted: Unlisted
+    dry_runs: DryRuns
 
     def added(self) -> list[SystemPart]:
         """Return the new services, and the new links of all services."""
@@ -137,7 +139,8 @@ def show_result(result: SuiteResult, watch: Watch, output: str) -> None:
         *(_omission_lines(left_out, result) if added else ()),
         *_division_lines(result),
         f"{'Wrote' if result.is_written else 'Kept'} {result.file}. {_size(result.view)} Nothing has been injected.",
-        f"Next: `{run_command}` runs the suite now, and `{save_command(result)}` leaves it to the cluster.",
+        *describe_dry_runs(result.dry_runs, result.view),
+        f"Next: `{run_command}` runs the suite now. To leave it to the cluster, {_scheduling_advice(result)}.",
     ]
     data = {
         "files": [str(result.file)] if result.is_written else [],
@@ -149,8 +152,17 @@ def show_result(result: SuiteResult, watch: Watch, output: str) -> None:
         "withoutRoom": result.unlisted.overflow,
         "estimatedSeconds": result.view.estimated_seconds,
         "commands": [run_command, save_command(result)],
+        **dry_run_data(result.dry_runs),
     }
     show(output, data, *map(escape, lines))
+
+
+def _scheduling_advice(result: SuiteResult) -> str:
+    command = f"run `{save_command(result)}`"
+    if result.spec.get("schedule"):
+        return command
+    fields = "`schedule`" if result.spec.get("windowSeconds") else "`schedule` and `windowSeconds`"
+    return f"set {fields} in the file, and {command}"
 
 
 def _omission_lines(left_out: Mapping[str, Sequence[str]], result: SuiteResult) -> Iterator[str]:
@@ -162,14 +174,9 @@ def _omission_lines(left_out: Mapping[str, Sequence[str]], result: SuiteResult) 
 
 
 def _size(view: SuitePlanView) -> str:
-    minutes = math.ceil(view.estimated_seconds / 60)
-    duration = f"{minutes} min" if minutes < 180 else f"{round(minutes / 60)} h"
+    duration = format_duration(view.estimated_seconds)
     runs = f", in {view.runs_per_pass} runs" if view.runs_per_pass > 1 else ""
-    return f"It has {_count(len(view.cells), 'cell')}, for about {duration}{runs}."
-
-
-def _count(number: int, noun: str) -> str:
-    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+    return f"It has {count_of(len(view.cells), 'cell')}, for about {duration}{runs}."
 
 
 def _describe(part: SystemPart) -> str:
@@ -182,7 +189,7 @@ def _addition_lines(added: Sequence[SystemPart]) -> Iterator[str]:
         links.setdefault(part.service, []).extend([] if part.dependency is None else [part.dependency])
     if len(links) > _MAX_LISTED_SERVICES:
         link_count = sum(map(len, links.values()))
-        yield f"Added {_count(link_count, 'link')} of {len(links)} services: {join_names(list(links))}."
+        yield f"Added {count_of(link_count, 'link')} of {len(links)} services: {join_names(list(links))}."
     else:
         for service, dependencies in links.items():
             yield f"Added {service} -> {join_names(dependencies)}" if dependencies else f"Added {service}"
@@ -209,7 +216,7 @@ def _conversion_lines(result: SuiteResult) -> Iterator[str]:
     if result.converted is None:
         return
     conversion = result.converted.conversion
-    yield f"Converted the folder: the suite now plans what {_count(len(conversion.needless_files), 'file')} held."
+    yield f"Converted the folder: the suite now plans what {count_of(len(conversion.needless_files), 'file')} held."
     if conversion.never or conversion.skip:
         yield "What you had deleted or excluded is in `never` and `skip`."
     if conversion.kept_files:
@@ -223,8 +230,8 @@ def _division_lines(result: SuiteResult) -> Iterator[str]:
         yield f"Left out, because a saved suite has them ({suites}): {format_names(list(elsewhere))}."
     if overflow := result.unlisted.overflow:
         yield (
-            f"A suite holds at most {MAX_SUITE_CELLS:,} cells, so this one has no room for "
-            f"{_count(len(overflow), 'service')}: {format_names(overflow)}. Save it, and then run "
+            f"A suite holds at most {format_count(MAX_SUITE_CELLS)} cells, so this one has no room for "
+            f"{count_of(len(overflow), 'service')}: {format_names(overflow)}. Save it, and then run "
             "`raftchaos init --all` in a further folder beside it, which takes only what no saved suite has."
         )
 

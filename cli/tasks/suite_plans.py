@@ -4,10 +4,12 @@ import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from msgspec.structs import replace
+
 from raftchaos.client.api_client import Client
 from raftchaos.client.messages.suite_plans import PlannedCell, SuitePlanView
 from raftchaos.common.errors import NotFound, UsageError
-from raftchaos.common.hints import DidYouMean, ValidChoices
+from raftchaos.common.hints import DidYouMean
 from raftchaos.common.schema.errors import closest_match
 from raftchaos.common.text import format_names
 from raftchaos.experiments.suite_plan import CellEvent, find_event
@@ -37,6 +39,29 @@ async def preview_plan(client: Client, document: Mapping[str, Any]) -> SuitePlan
     return plan_view(parse_suite(document, "the suite").suite, {}, {}, int(time.time() * 1000))
 
 
+def narrow_plan(plan: SuitePlanView, words: Sequence[str]) -> SuitePlanView | None:
+    """Return the part of a plan that is named as SERVICE or as SERVICE DEPENDENCY, or None if the words name none."""
+    if not 1 <= len(words) <= 2 or (len(words) == 1 and any(cell.experiment == words[0] for cell in plan.cells)):
+        return None
+
+    def is_named(service: str, dependency: str | None) -> bool:
+        return [service, dependency][: len(words)] == list(words)
+
+    cells = [cell for cell in plan.cells if cell.position and is_named(cell.position.service, cell.position.dependency)]
+    services = [each for each in plan.left_out_services if is_named(each.service, None)]
+    events = [each for each in plan.left_out_events if is_named(each.service, each.dependency)]
+    if not (cells or services or events):
+        return None
+    return replace(
+        plan,
+        cells=tuple(cells),
+        estimated_seconds=sum(cell.estimated_seconds for cell in cells),
+        left_out_services=tuple(services),
+        left_out_events=tuple(events),
+        excluded_experiments=(),
+    )
+
+
 def find_cell(plan: SuitePlanView, words: Sequence[str]) -> PlannedCell:
     """Return the cell that is named as CELL, as SERVICE EVENT, or as SERVICE DEPENDENCY EVENT.
 
@@ -55,7 +80,7 @@ def find_cell(plan: SuitePlanView, words: Sequence[str]) -> PlannedCell:
         dependency, *other_words = other_words
         event = find_event(" ".join(other_words))
     if event is None:
-        hint = ValidChoices(tuple(event.value for event in CellEvent))
+        hint = f"the events are: {', '.join(CellEvent)}"
         raise UsageError(f"found {' '.join(words)!r}, expected a service, a dependency and an event", hint=hint)
     matches = [
         cell

@@ -1,6 +1,7 @@
 """The text about a suite and the progress of its runs. `matrix` shows their results."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from typing import Final
 
 lazy from rich.console import RenderableType
 
@@ -10,6 +11,14 @@ from raftchaos.reports.text import count_of
 lazy from raftchaos.cli.views.output import TableContent
 lazy from raftchaos.client.messages.suites import SuiteRunRow, SuiteRunView, SuiteView
 lazy from raftchaos.suites.report.summary_text import format_share
+
+_STOP_LABELS: Final[Mapping[str, str]] = {
+    "outOfTime": "window ended",
+    "tokenInvalid": "token invalid",
+    "stateFull": "state full",
+}
+"""The words for the reasons whose codes are not words."""
+_MAX_UPCOMING: Final = 3
 
 
 def describe_overlap(task: str) -> str:
@@ -97,7 +106,7 @@ def schedule_parts(suite: SuiteView) -> list[RenderableType]:
     if schedule.suspended:
         line = f"Its schedule, {timing}, is suspended until `raftchaos suite resume {name}`."
     elif schedule.upcoming_ms:
-        line = f"Its schedule is {timing}. Next: {', '.join(map(format_local, schedule.upcoming_ms))}."
+        line = f"Its schedule is {timing}. Next: {', '.join(map(format_local, schedule.upcoming_ms[:_MAX_UPCOMING]))}."
     else:
         line = f"Its schedule, {timing}, has ended."
     skipped_lines = [
@@ -166,7 +175,7 @@ def runs_table(runs: Sequence[SuiteRunRow]) -> TableContent:
         rows.add_row(
             escape(run.id),
             format_local(run.submitted_ms),
-            colorize(run.stop_reason or run.status),
+            colorize(_STOP_LABELS.get(run.stop_reason or "", run.stop_reason or run.status)),
             _format_passed(run),
             str(run.counts.failed),
             str(run.counts.untested),

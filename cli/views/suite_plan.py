@@ -12,12 +12,17 @@ from raftchaos.common.text import format_names
 from raftchaos.reports.text import count_of
 lazy from raftchaos.cli.views.output import TableContent
 lazy from raftchaos.client.messages.suite_plans import LeftOutEvent, PlannedCell, SuitePlanView, UnknownName
+lazy from raftchaos.experiments.suite_plan import CellEvent
 lazy from raftchaos.experiments.suites import SystemPart
 lazy from raftchaos.suites.report.matrix_text import event_label
 lazy from raftchaos.suites.report.summary_text import part_name
 
 _MAX_ROWS: Final = 30
 """A summary lists no more links or services, so that the lines below it stay on the screen."""
+_MAX_CELL_ROWS: Final = 100
+"""A larger plan has a row for each service in place of one for each cell."""
+_MAX_SUBJECTS: Final = 8
+"""Such a plan names no more of the links that share an omission."""
 _INSTANCE: Final = "(one instance)"
 _REASONS: Final = {
     "never": "it is in `never`",
@@ -56,18 +61,32 @@ def summary_parts(plan: SuitePlanView, *, may_restart_services: bool) -> list[Re
     return [*parts, *_gap_parts(plan, _MAX_ROWS)]
 
 
-def full_parts(plan: SuitePlanView) -> list[RenderableType]:
-    """Return every cell of a plan, and everything that it leaves out."""
-    parts: list[RenderableType] = [_cells_table(plan.cells)] if plan.cells else []
-    if left_out := _left_out_lines(plan):
-        parts += ["", "[bold]Left out[/]", *(escape(f"  {line}") for line in left_out)]
+def full_parts(plan: SuitePlanView, command: str) -> list[RenderableType]:
+    """Return the cells of a plan, and what it leaves out. A large one is shown by service.
+
+    Args:
+        command: The command line that has asked for the plan.
+    """
+    if len(plan.cells) <= _MAX_CELL_ROWS:
+        parts = listing_parts(plan)
+    else:
+        hint = f"`{command} SERVICE` lists the cells of a service, and all that is left out of it."
+        parts = [_services_table(plan.cells), *_left_out_parts(plan, _MAX_SUBJECTS), "", escape(hint)]
     return [*parts, "", *_time_parts(plan, may_restart_services=False), *_gap_parts(plan, len(plan.untested))]
+
+
+def listing_parts(plan: SuitePlanView) -> list[RenderableType]:
+    """Return every cell of a plan, and everything that it leaves out."""
+    return [*([_cells_table(plan.cells)] if plan.cells else []), *_left_out_parts(plan, None)]
 
 
 def _fault_parts(cells: Sequence[PlannedCell]) -> list[RenderableType]:
     events_by_link: dict[tuple[str, str], list[str]] = defaultdict(list)
-    for position in (cell.position for cell in cells if cell.position is not None):
-        events_by_link[position.service, position.dependency or _INSTANCE].append(event_label(position))
+    has_planned_cells = not all(cell.is_handwritten for cell in cells)
+    for cell in sorted(cells, key=_place_in_matrix):
+        if (position := cell.position) is not None:
+            mark = " (handwritten)" if cell.is_handwritten and has_planned_cells else ""
+            events_by_link[position.service, position.dependency or _INSTANCE].append(event_label(position) + mark)
     if len(events_by_link) > _MAX_ROWS:
         return _service_parts(list(events_by_link))
     rows = table("service", "dependency", "events", no_wrap=["service", "dependency"])
@@ -134,9 +153,32 @@ def _shorten(names: Sequence[str], max_names: int) -> str:
     return f"{shown} and {len(names) - max_names} more" if len(names) > max_names else shown
 
 
+def _services_table(cells: Sequence[PlannedCell]) -> TableContent:
+    cells_by_service: dict[str | None, list[PlannedCell]] = defaultdict(list)
+    for cell in cells:
+        cells_by_service[cell.position and cell.position.service].append(cell)
+    rows = table("service", "dependencies", "cells", "time", right=["cells", "time"], no_wrap=["service", "time"])
+    for service, own_cells in cells_by_service.items():
+        dependencies = dict.fromkeys(cell.position.dependency or _INSTANCE for cell in own_cells if cell.position)
+        rows.add_row(
+            escape(service or "(outside the matrix)"),
+            escape(", ".join(dependencies)),
+            str(len(own_cells)),
+            format_duration(sum(cell.estimated_seconds for cell in own_cells)),
+        )
+    return rows
+
+
+def _place_in_matrix(cell: PlannedCell) -> tuple[bool, str, str, int]:
+    """Return a key that puts the cells of a link together, and those without a place last."""
+    if cell.position is None or cell.event is None:
+        return True, "", "", 0
+    return False, cell.position.service, cell.position.dependency or "", list(CellEvent).index(cell.event)
+
+
 def _cells_table(cells: Sequence[PlannedCell]) -> TableContent:
     rows = table("service", "dependency", "event", "cell", "time", "note", right=["time"], no_wrap=["event", "cell"])
-    for cell in cells:
+    for cell in sorted(cells, key=_place_in_matrix):
         notes = ["handwritten"] if cell.is_handwritten else []
         if cell.acceptance is not None:
             notes.append(f"accepted: {cell.acceptance}")
@@ -151,16 +193,22 @@ def _cells_table(cells: Sequence[PlannedCell]) -> TableContent:
     return rows
 
 
-def _left_out_lines(plan: SuitePlanView) -> list[str]:
+def _left_out_parts(plan: SuitePlanView, max_subjects: int | None) -> list[RenderableType]:
     """Return a line for each omission. Most apply to many links, which then share their line."""
     subjects_by_text: dict[str, list[str]] = defaultdict(list)
+    dependencies = {cell.position.dependency for cell in plan.cells if cell.position is not None}
     for service in plan.left_out_services:
-        subjects_by_text[f"no cell, because {_REASONS.get(service.reason, service.reason)}"].append(service.service)
+        missing = "no cell of its own" if service.service in dependencies else "no cell"
+        subjects_by_text[f"{missing}, because {_REASONS.get(service.reason, service.reason)}"].append(service.service)
     for name in plan.excluded_experiments:
         subjects_by_text["does not run, because of `never` or `skip`"].append(name)
     for event in plan.left_out_events:
         subjects_by_text[_describe_left_out(event)].append(part_name(SystemPart(event.service, event.dependency)))
-    return [f"{', '.join(subjects)}: {text}" for text, subjects in subjects_by_text.items()]
+    lines = [
+        escape(f"  {_shorten(subjects, max_subjects or len(subjects))}: {text}")
+        for text, subjects in subjects_by_text.items()
+    ]
+    return ["", "[bold]Left out[/]", *lines] if lines else []
 
 
 def _describe_left_out(left_out: LeftOutEvent) -> str:

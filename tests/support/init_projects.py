@@ -12,6 +12,7 @@ import yaml
 
 from raftchaos.cli.init import all_services, saved_suites, service
 from raftchaos.cli.init.watch import Watch
+from raftchaos.cli.tasks.suite_dry_runs import DryRuns
 from raftchaos.client.messages.suite_plans import PlannedCell
 from raftchaos.cluster.state.seen_services import SeenServices
 from raftchaos.experiments.files.folder import read_folder
@@ -47,6 +48,7 @@ class Cluster:
         for command in (all_services, service):
             monkeypatch.setattr(command, "watch_system", self._watch)
         monkeypatch.setattr(service, "accepted_experiments", lambda plan, *_: list(plan_experiments(plan)))
+        monkeypatch.setattr(all_services, "try_suite", lambda *_: DryRuns())
         monkeypatch.setattr(saved_suites, "read_saved_documents", self._documents)
         monkeypatch.setattr(saved_suites, "read_saved_cells", self._cells)
 

@@ -46,7 +46,7 @@ def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 async def test_saving_says_what_gets_faults_and_when(served: ServedPeers, ask: AsyncCliRunner, folder: Path) -> None:
     result = await ask("suite", "save", str(folder))
     assert result.code == 0, result.err
-    for words in ("[red]db", "long outage, slow", "0 3 * * MON", "Next: ", "is restarted", "A full pass over 2 cells"):
+    for words in ("[red]db", "slow, long outage", "0 3 * * MON", "Next: ", "is restarted", "A full pass over 2 cells"):
         assert words in result.out
     assert not served.peers[0].state.suite_runs
     assert (await ask("suite", "save", str(folder))).code == 0

@@ -2,17 +2,21 @@
 
 import asyncio
 import json
+import re
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
 import yaml
+from msgspec.structs import replace
 
-from raftchaos.cli.tasks import current_run
+from raftchaos.cli.tasks import current_run, suite_dry_runs
 from raftchaos.client.api_client import Client
 from raftchaos.cluster.state.suite_runs import Comparison
 from raftchaos.cluster.state_machine import commands
+from raftchaos.common.errors import Refused
+from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.suites import SuiteCounts, SuiteOutcome
 from raftchaos.reports.text import count_of
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner, CliResult
@@ -20,6 +24,7 @@ from tests.support.fakes.fake_peer import TERM, ServedPeers
 from tests.support.planned_suites import SHOP_LINKS, show_system, suite_file
 
 SHOP = {"shop": {"dependencies": ["db", "cache"]}}
+NETWORK_FAULTS = ["network_delay", "packet_reject", "partition"]
 
 
 def write_suite(folder: Path, name: str = "staging", **spec: Any) -> str:
@@ -28,11 +33,18 @@ def write_suite(folder: Path, name: str = "staging", **spec: Any) -> str:
     return str(folder)
 
 
+def support_network_faults(served: ServedPeers) -> None:
+    for command, *_ in list(served.log.commands):
+        if isinstance(command, commands.RegisterNode):
+            served.log.append(replace(command, incarnation=2, capabilities=NETWORK_FAULTS))
+
+
 @pytest.fixture
 def folder(served: ServedPeers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     # The registry of the served peers has addresses at which none of them listens.
     monkeypatch.setattr(Client, "learn_peers", lambda _: asyncio.sleep(0))
     show_system(served, SHOP_LINKS, monkeypatch)
+    support_network_faults(served)
     write_suite(tmp_path / "chaos", services=SHOP, never=["biling"], schedule="0 3 * * *", windowSeconds=300)
     return tmp_path / "chaos"
 
@@ -41,7 +53,7 @@ async def test_saving_says_what_gets_faults_and_what_is_missing(ask: AsyncCliRun
     result = await ask("suite", "save", str(folder))
     assert result.code == 0, result.err
     for words in (
-        "short outage, slow, long outage, failover",
+        "slow, short outage, long outage, failover",
         "A full pass over 8 cells",
         "So it takes about 3 runs",
         "Untested: billing, nginx, shop → billing.",
@@ -87,6 +99,7 @@ async def test_a_printed_cell_replaces_the_planned_one(ask: AsyncCliRunner, fold
     after = json.loads((await ask("suite", "plan", str(folder), "-o", "json")).out)["cells"]
     assert len(after) == len(before)
     assert [cell["experiment"] for cell in after if cell["isHandwritten"]] == ["my-outage"]
+    assert "long outage (handwritten)" in (await ask("suite", "save", str(folder), "--replace")).out
     assert "is handwritten" in (await ask("suite", "plan", str(folder), "my-outage")).err
 
 
@@ -111,6 +124,96 @@ async def test_the_plan_says_why_events_are_left_out(ask: AsyncCliRunner, folder
     assert 'shop → db: no "restart", because it would also affect something in `never`' in listing
     assert 'shop → cache, shop → db: no "slow", because it is in `skip`' in listing
     assert "billing, shop → billing: no cell, because it is in `never`" in listing
+
+
+async def test_a_large_plan_has_a_row_for_each_service_and_can_be_narrowed(
+    served: ServedPeers, ask: AsyncCliRunner, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    calls = {f"shop{number}": ["db", "cache"] for number in range(20)}
+    show_system(served, calls, monkeypatch)
+    write_suite(folder, services={service: {"dependencies": names} for service, names in calls.items()})
+    overview = (await ask("suite", "plan", str(folder))).out
+    assert re.search(r"shop19 +cache, db +8 ", overview)
+    assert ("shop19-db-slow" in overview, "and 32 more: no new address" in overview) == (False, True)
+    service = (await ask("suite", "plan", str(folder), "shop19")).out
+    assert re.findall(r"shop\d+-(\w+)-", service) == 4 * ["cache"] + 4 * ["db"]
+    link = (await ask("suite", "plan", str(folder), "shop19", "db")).out
+    assert ("shop19-db-slow" in link, "shop19 → db: no new address" in link, "cache" in link) == (True, True, False)
+
+
+def refuse(served: ServedPeers, monkeypatch: pytest.MonkeyPatch, pattern: str) -> list[str]:
+    """Let the nodes refuse the experiments whose names match. Return a list that gets the name of each dry run."""
+    tried = []
+
+    async def check_targets(_task: str, orchestration: ResolvedOrchestration) -> list[dict[str, str]]:
+        tried.append(orchestration.name)
+        if re.fullmatch(pattern, orchestration.name):
+            raise Refused("there is no /dev/net/tun", hint="load the module")
+        return []
+
+    for peer in served.peers:
+        monkeypatch.setattr(peer, "check_targets", check_targets)
+    return tried
+
+
+@pytest.mark.parametrize(
+    ("pattern", "line", "refused_count"),
+    [
+        (".*-slow", "skip: [{event: slow}]", 3),
+        ("nginx-shop-down", "skip: [{service: nginx, dependency: shop, event: long outage}]", 1),
+        ("shop-.*-slow", "skip: [{service: shop, event: slow}]", 2),
+    ],
+)
+async def test_saving_gives_the_line_that_skips_what_the_nodes_refuse(
+    served: ServedPeers,
+    ask: AsyncCliRunner,
+    folder: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    pattern: str,
+    line: str,
+    refused_count: int,
+) -> None:
+    refuse(served, monkeypatch, pattern)
+    services = {**SHOP, "nginx": {"dependencies": ["shop"]}}
+    write_suite(folder, services=services)
+    saved = await ask("suite", "save", str(folder))
+    assert (saved.code, "there is no /dev/net/tun; load the module" in saved.out) == (0, True), saved.out
+    assert f"`{line}`" in saved.out
+    assert (await ask("run", str(folder), "--dry-run")).code == 5
+    write_suite(folder, services=services, **yaml.safe_load(line))
+    result = await ask("run", str(folder), "--dry-run", "-o", "json")
+    data = json.loads(result.out)
+    assert (result.code, data["refusedCells"], len(data["plan"]["cells"])) == (0, [], 12 - refused_count)
+
+
+async def test_a_few_dry_runs_stand_for_many_cells(
+    served: ServedPeers, ask: AsyncCliRunner, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    calls = {f"shop{number}": ["db", "cache"] for number in range(20)}
+    show_system(served, calls, monkeypatch)
+    write_suite(folder, services={service: {"dependencies": names} for service, names in calls.items()})
+    tried = refuse(served, monkeypatch, ".*-slow")
+    (refused,) = json.loads((await ask("suite", "save", str(folder), "-o", "json")).out)["refusedCells"]
+    assert (len(refused["cells"]), len(tried)) == (40, 4)
+    tried = refuse(served, monkeypatch, "shop0-.*")
+    (refused,) = json.loads((await ask("suite", "save", str(folder), "-o", "json")).out)["refusedCells"]
+    assert ({name.partition("-")[0] for name in refused["cells"]}, len(tried) < 10) == ({"shop0"}, True)
+
+
+async def test_a_halt_is_no_reason_to_skip_a_cell(served: ServedPeers, ask: AsyncCliRunner, folder: Path) -> None:
+    await ask("halt", "--reason", "an incident")
+    saved = await ask("suite", "save", str(folder))
+    assert (saved.code, "skip:" in saved.out) == (0, False)
+    assert "every kind of cell: the cluster is halted" in saved.out
+    assert (await ask("run", str(folder), "--dry-run")).code == 5
+
+
+async def test_slow_dry_runs_do_not_hold_up_saving(
+    ask: AsyncCliRunner, folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(suite_dry_runs, "MAX_SECONDS", 0)
+    saved = await ask("suite", "save", str(folder))
+    assert (saved.code, "every kind of cell: that took more than 0 s" in saved.out) == (0, True), saved.out
 
 
 async def test_only_the_suite_file_brings_the_planned_cells(
@@ -181,6 +284,7 @@ async def test_three_large_suites_with_one_schedule_all_get_a_run(
 ) -> None:
     calls = {f"checkout-service-{number}": ["db", "cache", "queue", "mail"] for number in range(125)}
     show_system(served, calls, monkeypatch)
+    support_network_faults(served)
     services = {name: {"dependencies": list(dependencies)} for name, dependencies in calls.items()}
     for name in ("one", "two", "three"):
         result = await ask("suite", "save", write_suite(tmp_path / name, name, services=services, schedule="@daily"))
