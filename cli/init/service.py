@@ -131,7 +131,9 @@ def init_service(
     if has_terminal() and not plan.consents:
         plan = plan._replace(consents=ask_for_consents([plan]))
     experiments = [with_restart_opt_in(plan, experiment) for experiment in accepted_experiments(plan, text, peers)]
-    files = report_files(write_experiments(folder, service.name, experiments, texts, force=force))
+    files = report_files(
+        write_experiments(folder, service.name, experiments, texts, force=force, dependencies=plan.dependencies)
+    )
     save_with_consents(folder, plan, recalled)
     stored_note = store_secrets(draft, folder) if texts else None
     print_notes([*plan_notes(plan), *restart_and_address_notes(plan), audit_note(plan), stored_note])

@@ -92,7 +92,7 @@ def find_service(service_map: ServiceMap, name: str) -> MappedService:
 def check_dependency_names(service: str, options: Options, dependencies: Collection[str], system: SeenSystem) -> None:
     """Raise `UsageError` if an option names something that is not among the full names of a service's dependencies."""
     for name in _named_dependencies(service, options, system):
-        if system.full_name(name) not in dependencies:
+        if system.dependency_name(service, name) not in dependencies:
             raise UsageError(
                 f"found {name!r}, expected one dependency of {service}", hint=spelling_hint(name, dependencies)
             )

@@ -143,12 +143,12 @@ def apply_service_options(spec: Json, entry: str, options: Options, watch: Watch
     system = watch.system
     name = system.full_name(entry)
     fields = section(section(spec, "services"), entry)
-    listed = {system.full_name(each): each for each in as_list(fields.get("dependencies"))}
+    listed = {system.dependency_name(name, each): each for each in as_list(fields.get("dependencies"))}
     seen = current_links(system.services[name], system, watch.time_ms) if name in system.services else []
     check_dependency_names(name, options, {*listed, *(link.dependency for link in seen)}, system)
 
     def as_listed(dependency: str) -> str:
-        full_name = system.full_name(dependency)
+        full_name = system.dependency_name(name, dependency)
         if full_name == name:
             return entry
         add_items(fields, "dependencies", [listed.setdefault(full_name, full_name)])

@@ -41,7 +41,7 @@ def plan_view(
         NotFound: The suite has no cell of that name.
         UsageError: That cell is handwritten.
     """
-    system = SeenSystem(seen).within(suite.plan.namespace)
+    system = SeenSystem(seen).as_named_by(suite.plan)
     exclusions = Exclusions(suite.plan, system)
     cells = suite_cells(suite, seen, environments)
     return SuitePlanView(

@@ -84,7 +84,7 @@ def _with_planned_entries(state: ClusterState, run: SuiteRun) -> SuiteRun:
             entries.append(_with_acceptance(stored.pop(name), cell.definition and cell.definition.acceptance))
         elif _place(entry := _current_entry(cell, None, histories)) not in taken_places:
             entries.append(entry)
-    system = SeenSystem(state.seen_services).within(run.plan.namespace)
+    system = SeenSystem(state.seen_services).as_named_by(run.plan)
     accepted = Selectors(run.plan.accepted, system)
     others = (
         _with_acceptance(each, each.cell and acceptance_of(each.cell, accepted, system)) for each in stored.values()
