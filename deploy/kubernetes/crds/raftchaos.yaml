@@ -1780,6 +1780,12 @@ spec:
                       description: URL that every planned cell requests. It must work before and after the faults.
                       type: string
                       maxLength: 1024
+                    node:
+                      description: The node that requests it. A loopback URL needs one if the services run on different nodes.
+                      type: string
+                      pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
+                      minLength: 1
+                      maxLength: 63
               outageSeconds:
                 description: Length of the long outages, in seconds; default 65.
                 type: integer

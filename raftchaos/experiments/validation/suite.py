@@ -40,6 +40,7 @@ def resolve_suite(document: Document, problems: Problems) -> SavedSuite | None:
     if len(problems.recorded) == initial_problem_count:
         _check_count(document, spec, experiments, problems)
         _check_dependency_names(document, spec, problems)
+        _check_planning_fields(document, spec, problems)
     if len(problems.recorded) > initial_problem_count:
         return None
     known = None if spec.known is None else tuple(SystemPart(part.service, part.dependency) for part in spec.known)
@@ -83,6 +84,19 @@ def _check_count(
     elif count > MAX_SUITE_EXPERIMENTS:
         expected = f"at most {MAX_SUITE_EXPERIMENTS} handwritten ones; `raftchaos init --all` converts generated ones"
         problems.add(suite.origin, path, f"{count} experiments", SizeLimitExceeded(expected))
+
+
+def _check_planning_fields(suite: Document, spec: SuiteSpec, problems: Problems) -> None:
+    """Check that a suite without `services` has no setting for planned cells, which would have no effect."""
+    if spec.services is not None:
+        return
+    path = (*suite.prefix, "spec")
+    violation = FieldConflict("that only beside `services`, because a handwritten experiment has its own settings")
+    for index, consent in enumerate(spec.allow):
+        if consent != "restartService":
+            problems.add(suite.origin, (*path, "allow", index), consent, violation)
+    if spec.checks:
+        problems.add(suite.origin, (*path, "checks"), "a check", violation)
 
 
 def _check_dependency_names(suite: Document, spec: SuiteSpec, problems: Problems) -> None:

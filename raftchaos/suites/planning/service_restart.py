@@ -53,7 +53,9 @@ def restart_experiment(
         pod_rules: tuple[PodRule, ...] = (PodRule(namespace, names=tuple(pods), count=None if pods else 1),)
         targets = TargetRule()
     else:
-        parameters = {"service": service, "command": list(command)} if command else {"service": service}
+        parameters: dict[str, object] = {"service": service}
+        if command:
+            parameters["command"] = list(command)
         own_restart = ResolvedFault(process_restart.FAULT.type, parameters, one_shot=True)
         source, fault = _find_restart(related, service) or (broken, own_restart)
         pod_rules = ()

@@ -29,6 +29,7 @@ UNTRACED_FIELDS = (
     "evaluation",
     "revision",
     "summary",
+    "health",
     "damage",
     "suite",
     "saved",

@@ -298,7 +298,9 @@ async def test_a_new_notice_does_not_wait_for_the_retry_of_another(
     async with cluster_with(tmp_path, pager=receiver) as cluster:
         cluster.halt(2)
         await until(cluster.delivery_commands)
-        assert [notice.reason for notice in cluster.peers["a"].machine.state.notices.values()] == ["1"]
+        machine = cluster.peers["a"].machine
+        await until(lambda: machine.applied_index >= cluster.network.log[-1].index)
+        assert [notice.reason for notice in machine.state.notices.values()] == ["1"]
 
 
 async def test_the_end_of_a_warning_does_not_overtake_its_beginning(
