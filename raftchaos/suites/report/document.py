@@ -127,7 +127,8 @@ def _table_blocks(view: SuiteRunView) -> list[Block]:
         for row, statuses in zip(table.rows, table.statuses, strict=True)
     ]
     headers = [header[:1].upper() + header[1:] for header in table.headers]
-    return [model.Table(headers, rows, "cells"), *(model.note(with_code_spans(note)) for note in table.notes)]
+    notes = [model.note(with_code_spans(note)) for note in table.notes]
+    return [model.Table(headers, rows, "cells"), *notes] if rows else [*notes]
 
 
 def _colored(label: str, status: CellStatus | None) -> Text:

@@ -93,6 +93,14 @@ def test_the_examples_in_the_comments_are_valid(project: Project) -> None:
     assert all((saved.schedule, saved.suite.window_seconds, plan.never, plan.skip, plan.accepted))
 
 
+def test_the_last_line_names_what_a_schedule_still_needs(project: Project) -> None:
+    assert "set `schedule` and `windowSeconds` in the file, and run" in project.init().out
+    project.edit("# windowSeconds", "windowSeconds")
+    assert "set `schedule` in the file, and run" in project.init().out
+    project.edit("# schedule", "schedule")
+    assert "To leave it to the cluster, run `raftchaos suite save" in project.init().out
+
+
 def test_nothing_is_written_for_a_system_without_links(project: Project) -> None:
     project.cluster.links = ["sshd db"]
     assert "found no service to test" in project.init(code=2).err
