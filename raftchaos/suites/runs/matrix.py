@@ -12,7 +12,7 @@ from raftchaos.cluster.state.suite_runs import SuiteEntry, SuiteRun
 from raftchaos.common.verdict import EXIT_CODES, Verdict
 from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, CellStatus, MatrixCell
 from raftchaos.experiments.suite_plan import DEFAULT_MAX_RESULT_AGE_DAYS
-from raftchaos.experiments.suites import StopReason, SuiteCounts
+from raftchaos.experiments.suites import SuiteCounts
 from raftchaos.suites.judging.history import past_result, position_of
 from raftchaos.suites.judging.judged_cell import cell_of_entry
 from raftchaos.suites.judging.standing import past_figures, standing_cell, standing_result
@@ -44,7 +44,7 @@ def run_cells(state: ClusterState, run: SuiteRun, now_ms: int, *, is_current: bo
         is_gone = entry.experiment in gone
         stored = None if has_own_results_only or is_gone else stored_cell(state, entry)
         cell = None if is_gone and not outlasts_its_service(entry) else _own_cell(entry, position)
-        if stored is not None and _shows_standing_result(run, cell, stored, is_current=is_current):
+        if stored is not None and _shows_standing_result(cell, stored, is_current=is_current):
             cell = _carried_over_cell(state, entry, stored) or cell
         if cell is None:
             cell = MatrixCell(position=position, experiment=entry.experiment, outcome=CellOutcome.NOT_TESTED)
@@ -81,8 +81,8 @@ def outlasts_its_service(entry: SuiteEntry) -> bool:
     return entry.result is not None and (entry.result.exit_code == _FAILED or bool(entry.result.broken_service))
 
 
-def _shows_standing_result(run: SuiteRun, own: MatrixCell | None, stored: StoredCell, *, is_current: bool) -> bool:
-    """Return whether a cell's standing result takes the place of the run's own, as after the end of the window."""
+def _shows_standing_result(own: MatrixCell | None, stored: StoredCell, *, is_current: bool) -> bool:
+    """Return whether a cell's standing result takes the place of the run's own, as after an interruption."""
     standing = standing_result(stored)
     if standing is None or (own is not None and own.task == standing.task):
         return False
@@ -90,7 +90,7 @@ def _shows_standing_result(run: SuiteRun, own: MatrixCell | None, stored: Stored
     if own is None or is_current:
         return True
     was_cut_short = latest is not None and latest.task == own.task and latest.was_interrupted
-    return was_cut_short and run.stop_reason is StopReason.OUT_OF_TIME and own.broken_service is None
+    return was_cut_short and own.broken_service is None
 
 
 def _own_cell(entry: SuiteEntry, position: CellPosition) -> MatrixCell | None:

@@ -4,7 +4,6 @@ from collections.abc import Iterator
 
 import pytest
 from msgspec.structs import replace
-from msgspec.structs import replace
 
 from raftchaos.client.messages.suite_summary import ChangeKind
 from raftchaos.cluster.admission import admission
@@ -166,6 +165,15 @@ def test_a_resumed_run_keeps_no_result_of_another_release_or_day(cluster, change
     else:
         cluster.service_map = system_of(SHOP, {"shop": "2"})
     assert (cluster.complete(planned_suite(SHOP), resume=True).kept_count, cluster.started) == (0, SHOP_CELLS)
+
+
+def test_an_interrupted_cell_keeps_its_result_and_is_no_change(cluster):
+    cluster.complete(planned_suite(SHOP), "first")
+    cluster.begin(planned_suite(SHOP))
+    cluster.advance_until(lambda: cluster.state.runs)
+    cluster.must(c.CancelSuiteRun(RUN))
+    view = cluster.wait()
+    assert (view.counts.passed, view.summary.changes, view.exit_code) == (3, (), 4)
 
 
 def test_a_complete_run_is_not_resumed(cluster):
