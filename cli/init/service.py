@@ -308,7 +308,7 @@ def plan_notes(plan: ServicePlan) -> list[str]:
             )
         elif LeftOut.ERRORS_OF_UNKNOWN_PROTOCOL in left_out:
             notes.append(
-                f"{subject}, because its protocol is unknown: no HTTP response was seen. "
+                f"{subject}, because its protocol is unknown: no response has shown it. "
                 f"If it is plain HTTP, {http_advice}. For a database behind a load balancer, write an experiment with "
                 f"its fault, such as postgresql_error, and `dependency: {dependency.name}`"
             )

@@ -24,6 +24,8 @@ def service_map_view(service_map: ServiceMap) -> list[TableContent | str]:
     idle = [service.name for service in service_map.services if service.name not in linked]
     if idle:
         lines.append(f"Listening, with no calls seen: {', '.join(idle)}.")
+    if any(link.is_protocol_guessed for link in service_map.links):
+        lines.append("A protocol with a ? is guessed from the program or port, because no response has shown it.")
     if service_map.nodes:
         lines.append(
             f"Watched TCP on {format_names([node.name for node in service_map.nodes])} for "
@@ -52,7 +54,7 @@ def links_table(links: Iterable[ServiceLink]) -> TableContent:
             escape(link.dependency),
             escape(location),
             str(link.port),
-            escape(link.protocol),
+            escape(f"{link.protocol}?" if link.is_protocol_guessed else link.protocol),
             str(link.open_connections),
             str(link.new_connections),
         )

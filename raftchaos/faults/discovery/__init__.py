@@ -8,13 +8,13 @@ A node's *inventory* lists its services with their processes and addresses. Faul
 - `inventory` reads the processes, with the socket tables and addresses of their network namespaces.
 - `watch` adds the connections of some seconds. It learns of short ones from `tracepoint`.
 - `connection_use` tells `watch` which connections last, and which are idle.
-- `http_observer` tells `watch` on which connections HTTP responses arrive.
+- `protocol_observer` tells `watch` which `protocol_signatures` arrive on each connection, with a `socket_filter`.
 - `unix_sockets` tells `watch` which services have connections that it cannot see.
 - `lookup_observer` tells `watch` which names were looked up. DNS responses are the only payload that is read.
 - `server_names` finds the host names of servers. It looks them up with `service_dns`, and keeps `name_history`.
 - `releases` tells which release of a service runs. Like `server_names`, it gives up at a `deadline`.
 - `truncation` limits the size of an inventory that is sent to another node.
-- `join` builds the map.
+- `join` builds the map, in which `link_protocol` names the protocols.
 
 Nothing watches in the background. A map thus costs nothing until somebody asks, is never out of date, and stays out of
 the Raft log. In return, it lacks the calls that did not happen during the watch, so every map says how long that was.

@@ -22,6 +22,7 @@ from raftchaos.common.network import socket_table as sockets
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.network.well_known_services import service_for_server
 from raftchaos.common.system import portability
+from raftchaos.faults.discovery.link_protocol import PRODUCTS_BY_POOLER
 from raftchaos.faults.discovery.naming import (
     NO_CONTAINERS,
     CgroupMembership,
@@ -153,7 +154,8 @@ class NodeReader:
             namespace=namespace,
             cgroups=cgroups,
             service=self.name(program, cgroups),
-            product=service_for_server([program.lower(), process_name.lower()], argv),
+            product=PRODUCTS_BY_POOLER.get(program)
+            or service_for_server([program.lower(), process_name.lower()], argv),
             is_peer=program == OWN_SERVICE and "peer" in argv,
         )
 

@@ -11,9 +11,9 @@ from ipaddress import ip_address, ip_network
 from typing import Final, NamedTuple
 
 from raftchaos.common.network.tcp_address import TcpAddress
-from raftchaos.common.network.well_known_services import SERVICES_BY_PORT
 from raftchaos.common.schema.api_body import MissingNode
 from raftchaos.faults.discovery import releases
+from raftchaos.faults.discovery.link_protocol import name_protocol
 from raftchaos.faults.results.inventory import (
     OWN_SERVICE,
     AddressTranslation,
@@ -36,9 +36,6 @@ from raftchaos.faults.results.service_map import (
 
 _PORT_FORWARDERS: Final = frozenset({"docker", "docker-proxy"})
 """The unit and the program that relay a published port. Their calls to containers repeat those of the real clients."""
-_HTTPS_PORTS: Final = frozenset({443, 6443, 8443})
-_PROTOCOLS_BY_PRODUCT: Final = {"Elasticsearch": None, "RabbitMQ": "amqp", "Redis Sentinel": "redis", "S3": None}
-"""The protocols that are not named after their server. None stands for HTTP, which is never guessed."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -153,19 +150,6 @@ def listening_addresses(service: LocalService, namespace: LocalNamespace) -> tup
         else:
             addresses.append(listener.address)
     return tuple(dict.fromkeys(addresses))
-
-
-def likely_protocol(product: str | None, port: int) -> str | None:
-    """Guess a server's protocol from the well-known server that its program is, or else from its port.
-
-    The guess is never `http`, because the connections of that protocol are closed without a consent.
-    """
-    if port in _HTTPS_PORTS:
-        return "https"
-    product = product or SERVICES_BY_PORT.get(port)
-    if product is None:
-        return None
-    return _PROTOCOLS_BY_PRODUCT.get(product, product.lower().replace(" ", ""))
 
 
 class _AddressIndex:
@@ -356,12 +340,9 @@ def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) 
     calls = {(resolved.node, resolved.call) for resolved in resolved_calls}
     server = min(servers, key=lambda server: server.kind is not DependencyKind.EXTERNAL)
     addresses = {call.destination for _, call in calls}
-    http_addresses = {call.destination for _, call in calls if call.has_received_http}
     if server.is_host_name:
-        speaks_http = bool(http_addresses)  # Some of its addresses may not have been reachable.
         addresses.update(address for _, call in calls for address in call.other_addresses)
-    else:  # A relay such as HAProxy can serve another protocol at each of its addresses.
-        speaks_http = addresses == http_addresses
+    protocol = name_protocol([call for _, call in calls], server.product, server.port, is_one_host=server.is_host_name)
     return ServiceLink(
         service=client,
         nodes=tuple(sorted({node for node, _ in calls})),
@@ -370,7 +351,8 @@ def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) 
         dependency_nodes=tuple(sorted({server.network.node for server in servers if server.network})),
         port=server.port,
         addresses=tuple(sorted(addresses)),
-        protocol="http" if speaks_http else likely_protocol(server.product, server.port),
+        protocol=protocol.name,
+        is_protocol_guessed=protocol.is_guess,
         open_connections=sum(call.open_connections for _, call in calls),
         new_connections=sum(call.new_connections for _, call in calls),
         brief_connections=sum(call.brief_connections for _, call in calls),

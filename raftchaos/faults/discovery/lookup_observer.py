@@ -1,6 +1,6 @@
 """Observe which names the DNS responses in a network namespace give for which addresses, without sending anything.
 
-As in `http_observer`, a raw socket gets a copy of each delivered packet, and a classic BPF filter keeps only those
+As in `protocol_observer`, a raw socket gets a copy of each delivered packet, and a classic BPF filter keeps only those
 from port 53. This needs the same capabilities. Lookups over TCP, or through a Unix socket, are not seen.
 """
 
@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final, Self
 
-from raftchaos.faults.discovery.http_observer import attach_source_port_filter
+from raftchaos.faults.discovery.socket_filter import attach_source_port_filter, without_ip_header
 from raftchaos.faults.netstack import dns_messages, netns
 from raftchaos.faults.parameters.network_parameters import is_dns_name
 
@@ -73,7 +73,8 @@ class LookupObserver:
                 raw, namespace = key.data
                 with contextlib.suppress(OSError):
                     for _ in range(max(1, _MAX_PACKETS_PER_ROUND // len(ready))):
-                        self._record(namespace, _udp_payload(raw.family, raw.recv(_MAX_PACKET_BYTES)))
+                        datagram = without_ip_header(raw.family, raw.recv(_MAX_PACKET_BYTES))
+                        self._record(namespace, datagram[_UDP_HEADER_BYTES:])
 
     def _record(self, namespace: int, message: bytes) -> None:
         response = dns_messages.decode_response(message)
@@ -91,9 +92,3 @@ def _open_sockets(resources: contextlib.ExitStack, selector: selectors.BaseSelec
         raw.setblocking(False)
         attach_source_port_filter(raw, dns_messages.DNS_PORT, _MAX_PACKET_BYTES)
         selector.register(raw, selectors.EVENT_READ, (raw, namespace))
-
-
-def _udp_payload(family: socket.AddressFamily, packet: bytes) -> bytes:
-    """Return the payload of a packet. A raw socket gets the header of IPv4 before it, but not that of IPv6."""
-    ip_header_bytes = 4 * (packet[0] & 0x0F) if family == socket.AF_INET else 0
-    return packet[ip_header_bytes + _UDP_HEADER_BYTES :]

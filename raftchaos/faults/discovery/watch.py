@@ -17,11 +17,11 @@ from raftchaos.common.network.socket_table import ClientSocket, read_socket_tabl
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery.connection_use import LASTING_SECONDS, is_idle, list_connections
 from raftchaos.faults.discovery.containers import ContainerReader
-from raftchaos.faults.discovery.http_observer import CallConnections, HttpObserver, has_received_http
 from raftchaos.faults.discovery.inventory import NamespaceSnapshot, NodeReader, ServiceProcess, add_sockets
 from raftchaos.faults.discovery.lookup_observer import LookupObserver
 from raftchaos.faults.discovery.name_history import NODE_HISTORY
 from raftchaos.faults.discovery.naming import ServiceName, program_name
+from raftchaos.faults.discovery.protocol_observer import CallConnections, ProtocolObserver, received_protocols
 from raftchaos.faults.discovery.releases import find_releases
 from raftchaos.faults.discovery.server_names import name_servers
 from raftchaos.faults.discovery.tracepoint import (
@@ -42,6 +42,7 @@ from raftchaos.faults.results.inventory import (
     LocalService,
     NodeInventory,
     OutboundCall,
+    WireProtocol,
 )
 
 MAX_CALLS: Final = 4096
@@ -101,7 +102,10 @@ class _Watch:
 
     def run(self) -> NodeInventory:
         self._observed = self._find_namespaces() if self._seconds else []
-        with contextlib.closing(HttpObserver(self._observed)) as observer, LookupObserver(self._observed) as lookups:
+        with (
+            contextlib.closing(ProtocolObserver(self._observed)) as observer,
+            LookupObserver(self._observed) as lookups,
+        ):
             trace = self._start_trace() if self._seconds else None
             self._deadline = time.monotonic() + self._seconds
             if trace is None:
@@ -203,7 +207,7 @@ class _Watch:
         self._stop.wait(min(seconds, self._remaining_seconds()))
 
     def _to_inventory(
-        self, namespaces: Mapping[int, NamespaceSnapshot], observer: HttpObserver, lookups: LookupObserver
+        self, namespaces: Mapping[int, NamespaceSnapshot], observer: ProtocolObserver, lookups: LookupObserver
     ) -> NodeInventory:
         inventory = self._reader.to_inventory(namespaces)
         open_connections = Counter[_Call]()
@@ -226,7 +230,7 @@ class _Watch:
         own_calls = [call for call, _ in busiest_first if call.namespace in namespaces]
         if self._is_truncated or len(own_calls) > MAX_CALLS:
             self._gaps.append(DiscoveryGap(DiscoveryGapKind.TRUNCATED))
-        http_calls = _find_http_calls(
+        protocols = _find_protocols(
             {call: CallConnections(open_ports[call], self._new_connections[call]) for call in own_calls}, observer
         )
         host_names = _find_host_names(own_calls, self._new_connections, lookups)
@@ -247,7 +251,7 @@ class _Watch:
                     new_connections=self._new_connections[call],
                     brief_connections=brief_connections[call],
                     idle_connections=idle_connections[call],
-                    has_received_http=call in http_calls,
+                    protocols=tuple(sorted(protocols[call])),
                     host_name=host_names.get(call),
                 )
             )
@@ -308,16 +312,18 @@ class _ClientTracker:
         return self._processes[pid]
 
 
-def _find_http_calls(connections: Mapping[_Call, CallConnections], observer: HttpObserver) -> set[_Call]:
+def _find_protocols(
+    connections: Mapping[_Call, CallConnections], observer: ProtocolObserver
+) -> dict[_Call, set[WireProtocol]]:
     clients_by_server = defaultdict(list)
     for call, client in connections.items():
         clients_by_server[call.namespace, call.destination].append(client)
-    http_calls = set()
+    protocols = {}
     for call, client in connections.items():
-        http_ports = observer.http_ports(call.namespace, call.destination)
-        if http_ports and has_received_http(client, clients_by_server[call.namespace, call.destination], http_ports):
-            http_calls.add(call)
-    return http_calls
+        protocols_by_port = observer.protocols_by_port(call.namespace, call.destination)
+        all_clients = clients_by_server[call.namespace, call.destination]
+        protocols[call] = received_protocols(client, all_clients, protocols_by_port)
+    return protocols
 
 
 def _with_details(

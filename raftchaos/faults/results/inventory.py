@@ -104,6 +104,23 @@ class AddressTranslation(ApiObject, frozen=True, kw_only=True):
     """The name for targets that are in no node's inventory, such as that of a Kubernetes Service."""
 
 
+class WireProtocol(StrEnum):
+    """A protocol that discovery recognizes by its bytes."""
+
+    HTTP = "http"
+    """HTTP/1."""
+    HTTP2 = "http2"
+    GRPC = "grpc"
+    TLS = "tls"
+    POSTGRESQL = "postgresql"
+    MYSQL = "mysql"
+    REDIS = "redis"
+    MONGODB = "mongodb"
+    AMQP = "amqp"
+    """AMQP 0-9-1."""
+    AMQP_1_0 = "amqp-1.0"
+
+
 class OutboundCall(ApiObject, frozen=True, kw_only=True):
     """The connections of one service to one address."""
 
@@ -120,8 +137,8 @@ class OutboundCall(ApiObject, frozen=True, kw_only=True):
     """Those of the open connections that were seen to be only a few seconds old."""
     idle_connections: int = 0
     """Those of the open connections that were seen to carry no data during the watch, nor shortly before."""
-    has_received_http: bool = False
-    """Whether an HTTP/1 response was seen to arrive during the watch."""
+    protocols: tuple[WireProtocol, ...] = ()
+    """The protocols in which the server was seen to respond during the watch."""
     host_name: str | None = None
     """The name that the client looked up in DNS during the watch, and that gave this address."""
     inferred_host_name: str | None = None

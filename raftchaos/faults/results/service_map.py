@@ -76,7 +76,7 @@ class ServiceLink(ApiObject, frozen=True, kw_only=True):
     addresses: tuple[TcpAddress, ...]
     """The addresses that the clients dialed, and all others of the host name in `dependency`."""
     protocol: str | None
-    """`http` if that was observed at every address. Otherwise a guess from the program or port, such as redis."""
+    """What the server's responses have shown, such as http, grpc or redis. Otherwise a guess, or null."""
     open_connections: int
     """The connections that were open when the watch ended."""
     new_connections: int
@@ -89,6 +89,8 @@ class ServiceLink(ApiObject, frozen=True, kw_only=True):
     """The proxy of raftchaos that the clients dialed. The dependency is then its upstream."""
     host_names: tuple[str, ...] = ()
     """The names that the clients were seen to look up in DNS, and that gave these addresses."""
+    is_protocol_guessed: bool = False
+    """Whether `protocol` comes from the server's program or port. It ends in +tls if TLS was seen to wrap it."""
 
     @property
     def has_lasting_connections(self) -> bool:

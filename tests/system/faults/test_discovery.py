@@ -79,6 +79,18 @@ while True:
         socket.create_connection({address}).close()
     time.sleep(0.2)
 """
+BROKER = """
+server = socket.create_server(("127.0.0.1", 5672))
+print("ready", flush=True)
+connection, _ = server.accept()
+while connection.recv(100):
+    connection.sendall(bytes.fromhex("{reply}"))
+"""
+AMQP_REPLIES = {
+    "amqp": "0100010000000d003c0050000000000000000100ce",
+    "amqp-1.0": "0000001602000000005315c009054143404100532445",
+}
+"""The frames with which a broker accepts a message."""
 POOLED = 1_000_000
 BURST = """
 print("ready", flush=True)
@@ -199,6 +211,19 @@ def test_only_the_links_on_which_http_is_observed_are_http(hosts: list[Host]) ->
     protocols = {link.service: link.protocol for link in discover(host).links}
     observed = dict.fromkeys(["pooled", "short", "translated", "loopback", "contained"], "http")
     assert protocols == {**observed, "other_protocol": None, "idle": None}
+
+
+@pytest.mark.parametrize("protocol", AMQP_REPLIES)
+def test_only_the_version_of_amqp_that_the_proxy_reads_gets_errors(hosts: list[Host], protocol: str) -> None:
+    host = hosts[0]
+    start(host, "broker", BROKER.format(reply=AMQP_REPLIES[protocol]))
+    start_requests(host, "shop", ("127.0.0.1", 5672), POOLED, prefix=AS_NOBODY)
+    host.run("export RAFTCHAOS_PEER=127.0.0.1:7480", "raftchaos peer &> peer.log &")
+    wait_for(host, "raftchaos status --wait")
+    output = host.run("COLUMNS=500 raftchaos init --all --seconds 3 --allow closeDatabaseConnections < /dev/null 2>&1")
+    plan = host.run("raftchaos suite plan chaos -o json")
+    assert "shop-broker-short-outage" in plan, output
+    assert ("shop-broker-errors" in plan) == (protocol == "amqp"), output
 
 
 def test_lasting_and_idle_connections_are_told_apart(hosts: list[Host]) -> None:

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery.inventory import ServiceProcess, find_starters
-from raftchaos.faults.discovery.join import join_inventories, likely_protocol
+from raftchaos.faults.discovery.join import join_inventories
 from raftchaos.faults.discovery.naming import NO_CONTAINERS, CgroupMembership, name_service, parse_cgroups, program_name
 from raftchaos.faults.results.inventory import (
     AddressTranslation,
@@ -18,6 +18,7 @@ from raftchaos.faults.results.inventory import (
     OutboundCall,
     ServiceKind,
     ServiceListener,
+    WireProtocol,
 )
 from raftchaos.faults.results.service_map import DependencyKind
 
@@ -74,22 +75,6 @@ def test_the_name_of_a_program(process_name: str, command_line: str, expected: s
 def test_the_name_of_a_service(cgroups: str, expected: str) -> None:
     own_cgroups = parse_cgroups("0::/system.slice/runner.service")
     assert name_service("program", parse_cgroups(cgroups), own_cgroups, NO_CONTAINERS).name == expected
-
-
-@pytest.mark.parametrize(
-    ("product", "port", "expected"),
-    [
-        ("Redis", 5432, "redis"),
-        (None, 5672, "amqp"),
-        (None, 443, "https"),
-        (None, 80, None),
-        (None, 5000, None),
-        (None, 9000, None),
-        ("Elasticsearch", 9200, None),
-    ],
-)
-def test_the_likely_protocol(product: str | None, port: int, expected: str | None) -> None:
-    assert likely_protocol(product, port) == expected
 
 
 def process(pid: int, program: str, *, parent: int, user: int, cgroup: str = "/") -> ServiceProcess:
@@ -161,7 +146,7 @@ def test_the_instances_of_a_dependency_share_one_link() -> None:
 
 
 def test_observed_http_overrides_a_guess() -> None:
-    observed = replace(call("shop", "192.0.2.1", 6379), has_received_http=True)
+    observed = replace(call("shop", "192.0.2.1", 6379), protocols=(WireProtocol.HTTP,))
     service_map = join_inventories({"a": node(1, calls=[observed, call("worker", "192.0.2.1", 6379)])})
     assert [(link.service, link.protocol) for link in service_map.links] == [("shop", "http"), ("worker", "redis")]
 
@@ -169,7 +154,7 @@ def test_observed_http_overrides_a_guess() -> None:
 @pytest.mark.parametrize(("idle_address", "expected"), [("10.0.0.3", "http"), ("fd00::3", None)])
 def test_http_must_be_observed_at_each_address_of_a_link(idle_address: str, expected: str | None) -> None:
     inventories = {
-        "a": node(1, calls=[replace(call("shop", "10.0.0.3"), has_received_http=True)]),
+        "a": node(1, calls=[replace(call("shop", "10.0.0.3"), protocols=(WireProtocol.HTTP,))]),
         "b": node(2, calls=[call("shop", idle_address)]),
         "c": node(3, [server("haproxy", "::")]),
     }

@@ -10,7 +10,7 @@ from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery.join import join_inventories
 from raftchaos.faults.discovery.server_names import ServiceView, configured_hosts, infer_name
 from raftchaos.faults.discovery.service_dns import Resolution, parse_resolver_settings, search_order
-from raftchaos.faults.results.inventory import LocalNamespace, NodeInventory, OutboundCall
+from raftchaos.faults.results.inventory import LocalNamespace, NodeInventory, OutboundCall, WireProtocol
 
 ZONE = {"cache.test": ("10.8.0.2", "fd08::2"), "alias.test": ("10.8.0.2",), "moved.test": ("10.8.0.9",)}
 
@@ -78,7 +78,7 @@ def node(boot_id: str, calls: Sequence[OutboundCall]) -> NodeInventory:
 
 def test_all_addresses_of_a_name_are_one_link_on_all_nodes() -> None:
     others = (TcpAddress("10.8.0.3", 6379), TcpAddress("fd08::2", 6379))
-    seen = call(new_connections=1, host_name="cache.test", other_addresses=others, has_received_http=True)
+    seen = call(new_connections=1, host_name="cache.test", other_addresses=others, protocols=(WireProtocol.HTTP,))
     pooled = [call("fd08::2", open_connections=2), call(service="billing", open_connections=1)]
     billing, shop = join_inventories({"a": node("1", [seen]), "b": node("2", pooled)}).links
     assert billing.dependency == "10.8.0.2:6379"

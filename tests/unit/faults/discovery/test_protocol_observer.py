@@ -1,8 +1,9 @@
-"""Which of a server's clients an observed HTTP response belongs to."""
+"""Which of a server's clients an observed response belongs to."""
 
 import pytest
 
-from raftchaos.faults.discovery.http_observer import CallConnections, has_received_http
+from raftchaos.faults.discovery.protocol_observer import CallConnections, received_protocols
+from raftchaos.faults.results.inventory import WireProtocol
 
 POOL = CallConnections(open_ports={1, 2}, new_count=0)
 GROWN_POOL = CallConnections(open_ports={3, 4}, new_count=2)
@@ -24,4 +25,12 @@ CLOSED_PORT = 6
 def test_a_response_counts_only_for_a_client_that_can_have_received_it(
     clients: list[CallConnections], http_ports: set[int], expected: list[CallConnections]
 ) -> None:
-    assert [client for client in clients if has_received_http(client, clients, http_ports)] == expected
+    protocols_by_port = {port: {WireProtocol.HTTP} for port in http_ports}
+    assert [client for client in clients if received_protocols(client, clients, protocols_by_port)] == expected
+
+
+def test_each_client_gets_the_protocol_of_its_own_connections() -> None:
+    clients = [POOL, SHORT_CALLS]
+    protocols_by_port = {1: {WireProtocol.MONGODB}, CLOSED_PORT: {WireProtocol.HTTP}}
+    protocols = [received_protocols(client, clients, protocols_by_port) for client in clients]
+    assert protocols == [{WireProtocol.MONGODB}, {WireProtocol.HTTP}]
