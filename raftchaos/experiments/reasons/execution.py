@@ -148,7 +148,7 @@ class FaultAffectedNothing(BaseReason, frozen=True):
 
 
 class NoOpenConnection(BaseReason, frozen=True):
-    """A fault for the connections that are open at its start found none, so it does not apply to the service."""
+    """A fault for the connections that are open at its start found none, since the service connects for each call."""
 
     fault: str
     step: str
@@ -158,11 +158,25 @@ ClientHabit = Literal["encrypts", "onlyListens", "onlyReads", "looksUpNothing"]
 
 
 class ErrorsDoNotApply(BaseReason, frozen=True):
-    """An observed service makes no call that a fault could answer with an error."""
+    """An observed service makes no call that a fault could answer with an error.
+
+    As a task's main reason, it says that the event cannot happen. Otherwise it names a step that was left untested.
+    """
 
     fault: str
     step: str
     habit: ClientHabit
+
+
+MissedBecause = Literal["encrypts", "onlyReads", "looksUpNothing", "hasNoConnection"]
+
+
+class FaultMissedService(BaseReason, frozen=True):
+    """A fault did not reach the service, for a known cause that would not protect it from the real event."""
+
+    fault: str
+    step: str
+    cause: MissedBecause
 
 
 class DependencyNotUsed(BaseReason, frozen=True):
@@ -207,6 +221,7 @@ MissingEvidence = (
     | FaultAffectedNothing
     | NoOpenConnection
     | ErrorsDoNotApply
+    | FaultMissedService
     | RequestsNotReached
 )
 """Any reason why an experiment did not test what it was meant to test."""

@@ -14,16 +14,12 @@ from raftchaos.experiments.cells import (
     FaultKind,
 )
 from raftchaos.experiments.probe_summaries import RequestCounts
-from raftchaos.experiments.reasons.execution import (
-    FaultAffectedNothing,
-)
 from raftchaos.experiments.reasons.redirect import RedirectErrorsIgnored
-from raftchaos.experiments.reasons.service import ServiceFinding, ServiceResult
+from raftchaos.experiments.reasons.service import ServiceResult
 from raftchaos.experiments.resolved import AssertionKind
-from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
 from raftchaos.measurements.probe_failures import ProbeFailure, SequenceFailed, SlowResponse
 from raftchaos.probes.catalog import probe_traits
-from raftchaos.probes.catalog.base import EvidenceSource, SampleKind
+from raftchaos.probes.catalog.base import EvidenceSource
 from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.suites.judging.compact import shown_figures
 from raftchaos.verdicts.evaluation.active_intervals import merge_intervals
@@ -95,26 +91,6 @@ def was_only_slow(report: TaskReport) -> bool:
 
 def _is_slow(failure: ProbeFailure) -> bool:
     return isinstance(failure.cause if isinstance(failure, SequenceFailed) else failure, SlowResponse)
-
-
-def has_idle_link(position: CellPosition, report: TaskReport) -> bool:
-    """Return whether a short outage lacks a verdict only because a healthy service does not use the link.
-
-    `init` keeps this one event for such a link, since some services exit when an idle connection is closed.
-    """
-    task = report.task
-    observed = observed_service(report)
-    if position.fault is not FaultKind.SHORT_OUTAGE or not (task.service and observed and observed.is_link_idle):
-        return False
-    lacks_only_calls = (
-        task.status is TaskStatus.COMPLETED
-        and task.reason_category is ReasonCategory.NO_EVIDENCE
-        and any(reason.is_of(FaultAffectedNothing) or reason.is_of(ServiceFinding) for reason in task.reasons[:1])
-        and not task.service.inconclusive_reason
-        and all(assertion.passed for assertion in task.service.assertions)
-    )
-    checks = (probe for probe in report.probes if probe_traits(probe.type).samples is not SampleKind.SERVICE_ACTIVITY)
-    return lacks_only_calls and not observed.restarts and not any(has_failed_a_check(report, probe) for probe in checks)
 
 
 def has_unchecked_work(position: CellPosition, report: TaskReport, outcome: CellOutcome) -> bool:

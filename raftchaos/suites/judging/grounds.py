@@ -6,7 +6,7 @@ from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import (
     CellOutcome,
 )
-from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult, Suspect
 from raftchaos.experiments.reasons.steady_state import (
     OtherTasksActive,
 )
@@ -25,7 +25,7 @@ from raftchaos.verdicts.results.report import TaskReport
 _RecoveryDiagnosis = ProcessExited | NoReconnect | NoRecoveryUnderFault | SlowRecovery
 
 
-def gather_grounds(summary: FinishedTask, report: TaskReport, outcome: CellOutcome, *, is_link_idle: bool) -> Grounds:
+def gather_grounds(summary: FinishedTask, report: TaskReport, outcome: CellOutcome) -> Grounds:
     """Return the grounds of a cell with this outcome."""
     evaluation = summary.evaluation
     return Grounds(
@@ -35,8 +35,7 @@ def gather_grounds(summary: FinishedTask, report: TaskReport, outcome: CellOutco
         assertion_count=len(evaluation.assertions),
         has_probes=bool(evaluation.probes),
         time_to_recovery_ms=evaluation.time_to_recovery_ms,
-        cause=None if is_link_idle else _cause(summary, report, outcome),
-        is_link_idle=is_link_idle,
+        cause=_cause(summary, report, outcome),
     )
 
 
@@ -66,7 +65,8 @@ def _has_decided(finding: ServiceFinding, summary: FinishedTask) -> bool:
         return True
     # A fault that could not be injected, or a confounder, is not cured by the advice for what was observed.
     is_main_reason = any(finding.probe in reason.probe_names() for reason in explanation.reasons[:1])
-    was_idle = explanation.category is ReasonCategory.NO_EVIDENCE and finding.cause is ServiceCause.NO_TRAFFIC
+    lacks_calls = finding.cause is ServiceCause.NO_TRAFFIC or summary.evaluation.service_suspect is Suspect.IDLE_LINK
+    was_idle = explanation.category is ReasonCategory.NO_EVIDENCE and lacks_calls
     return finding.result is ServiceResult.UNKNOWN and (is_main_reason or was_idle)
 
 

@@ -65,16 +65,12 @@ def judge_cell(position: CellPosition, summary: FinishedTask, report: TaskReport
     task = report.task
     verdict = task.verdict
     finding: CellFinding | None
-    is_link_idle = False
     if verdict is Verdict.PASSED:
         outcome, finding = _judge_passed(position, report)
         if outcome is CellOutcome.UNKNOWN:
             verdict = Verdict.INCONCLUSIVE
     elif verdict is Verdict.FAILED and task.status is not TaskStatus.REVERT_FAILED:
         outcome, finding = _judge_failed(position, report)
-    elif evidence.has_idle_link(position, report):
-        outcome, finding = CellOutcome.NOT_APPLICABLE, None
-        is_link_idle = True
     else:
         outcome, finding = _judge_undecided(report)
     observed = evidence.observed_service(report)
@@ -96,7 +92,7 @@ def judge_cell(position: CellPosition, summary: FinishedTask, report: TaskReport
         outage_seconds=evidence.outage_seconds(position, report),
         figures=evidence.measure_figures(summary, report, requests),
     )
-    return JudgedCell(judgment, gather_grounds(summary, report, outcome, is_link_idle=is_link_idle))
+    return JudgedCell(judgment, gather_grounds(summary, report, outcome))
 
 
 def _judge_failed(position: CellPosition, report: TaskReport) -> tuple[CellOutcome, CellFinding]:
@@ -159,7 +155,11 @@ def _judge_passed(position: CellPosition, report: TaskReport) -> tuple[CellOutco
 
 
 def _judge_undecided(report: TaskReport) -> tuple[CellOutcome, CellFinding | None]:
-    """Tell an event that cannot happen to the service from one whose evidence is incomplete."""
+    """Tell an event that cannot happen to the service from one whose evidence is incomplete.
+
+    The former takes a habit that the service was seen to have: it connects for each call, or it only listens. That a
+    fault has met no call shows nothing, since the next one may come at any time.
+    """
     finding = _why_unknown(report)
     if finding is CellFinding.NO_OPEN_CONNECTION:
         return CellOutcome.NOT_APPLICABLE, finding

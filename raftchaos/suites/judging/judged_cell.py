@@ -52,8 +52,6 @@ class Grounds(Record, frozen=True, kw_only=True, omit_defaults=True):
     time_to_recovery_ms: int | None = None
     cause: Cause | None = None
     """What the advice is for, or None if nothing more specific than the cell's finding is known."""
-    is_link_idle: bool = False
-    """Whether the event does not apply because the service makes no use of the dependency."""
 
 
 class JudgedCell(Record, frozen=True):

@@ -5,11 +5,10 @@ from typing import assert_never
 from msgspec.structs import asdict, replace
 
 from raftchaos.experiments.cells import CellFinding, MatrixCell
-from raftchaos.experiments.reasons.execution import ErrorsDoNotApply
+from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, FaultMissedService
 from raftchaos.experiments.reasons.steady_state import FaultsSurvived
 from raftchaos.reports import fixes
 from raftchaos.suites.judging.judged_cell import (
-    Cause,
     DiagnosedCause,
     Grounds,
     JudgedCell,
@@ -20,7 +19,7 @@ from raftchaos.verdicts.assembly.task_views import reason_view
 from raftchaos.verdicts.report.diagnosis_text import describe_diagnosis
 from raftchaos.verdicts.wording.explanations import VerdictFacts, describe_verdict
 from raftchaos.verdicts.wording.sentences import describe, describe_explanation
-from raftchaos.verdicts.wording.service_sentences import advise_on_finding, describe_idle_link
+from raftchaos.verdicts.wording.service_sentences import advise_on_finding, advise_on_miss
 
 
 def worded_cell(judged: JudgedCell) -> MatrixCell:
@@ -32,13 +31,12 @@ def with_words(cell: MatrixCell, grounds: Grounds | None) -> MatrixCell:
     """Return a cell with the sentences for its grounds, or unchanged if it has none."""
     if grounds is None:
         return cell
-    idle_link = describe_idle_link(cell.position.dependency) if grounds.is_link_idle else None
     left_out_steps = (reason for reason in grounds.explanation.reasons if isinstance(reason, ErrorsDoNotApply))
     return replace(
         cell,
-        explanation=idle_link or _explanation(grounds, cell.finding),
-        advice=None if grounds.cause is None else _advice(grounds.cause),
-        inapplicable_step=next((describe(reason, plain=True) for reason in left_out_steps), idle_link),
+        explanation=_explanation(grounds, cell.finding),
+        advice=_advice(grounds),
+        inapplicable_step=next((describe(reason, plain=True) for reason in left_out_steps), None),
     )
 
 
@@ -60,8 +58,11 @@ def _explanation(grounds: Grounds, finding: CellFinding | None) -> str:
     return describe_verdict(facts)
 
 
-def _advice(cause: Cause) -> str | None:
-    match cause:
+def _advice(grounds: Grounds) -> str | None:
+    match cause := grounds.cause:
+        case None:
+            misses = (reason for reason in grounds.explanation.reasons if isinstance(reason, FaultMissedService))
+            return next((advise_on_miss(miss.cause) for miss in misses), None)
         case ObservedCause():
             return advise_on_finding(cause.finding, cause.suspect, has_audit=cause.has_audit)
         case DiagnosedCause():

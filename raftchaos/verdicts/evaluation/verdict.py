@@ -26,6 +26,7 @@ from raftchaos.experiments.reasons.execution import (
     ErrorsDoNotApply,
     FaultAffectedNothing,
     FaultFellShort,
+    FaultMissedService,
     FaultNotReverted,
     MissingEvidence,
     NoConditionHeld,
@@ -365,7 +366,7 @@ def has_found_no_connection(progress: Progress, step_index: int) -> bool:
 
 
 def inapplicable_steps(progress: Progress, finding: ServiceFinding | None) -> dict[int, ErrorsDoNotApply]:
-    """Return by index the steps whose errors cannot reach an observed service. A lack of traffic is no such case."""
+    """Return by index the steps whose errors did not reach an observed service. A lack of traffic is no such case."""
     if finding is None:
         return {}
     inapplicable = {}
@@ -390,12 +391,20 @@ def inapplicable_steps(progress: Progress, finding: ServiceFinding | None) -> di
     return inapplicable
 
 
-def _inapplicable_event(progress: Progress, inapplicable: Mapping[int, ErrorsDoNotApply]) -> ErrorsDoNotApply | None:
-    """Return the first of these steps that the task cannot do without. A failover can lack its read-only step."""
+def _unreached_event(
+    progress: Progress, inapplicable: Mapping[int, ErrorsDoNotApply]
+) -> ErrorsDoNotApply | FaultMissedService | None:
+    """Return the first of these steps that the task cannot do without. A failover can lack its read-only step.
+
+    Only a service that makes no calls cannot get an error. Real errors also arrive through TLS, and a name server is
+    also needed behind a cache.
+    """
     for index, reason in inapplicable.items():
         (fault,) = progress.task.orchestration.steps[index].faults
         if index == 0 or not fault.parameters.get("onlyOpenConnections"):
-            return reason
+            if reason.habit == "onlyListens":
+                return reason
+            return FaultMissedService(reason.fault, reason.step, reason.habit)
     return None
 
 
@@ -429,11 +438,13 @@ def missing_evidence(progress: Progress, finding: ServiceFinding | None = None) 
         ):
             return StepCutShort(step_name, cut_reason)
         weak_fault = None if index in inapplicable else _first_weak_fault(progress.task, steps[index], runs)
+        if isinstance(weak_fault, NoOpenConnection) and not (finding and finding.connects_for_each_call):
+            return FaultMissedService(weak_fault.fault, weak_fault.step, "hasNoConnection")
         # A service that has reacted to the first fault by avoiding its dependency cannot meet the later ones.
         is_avoided = index > 0 and finding is not None and finding.cause is ServiceCause.DEPENDENCY_AVOIDED
         if weak_fault and not (is_avoided and isinstance(weak_fault, FaultAffectedNothing)):
             return weak_fault
-    return _inapplicable_event(progress, inapplicable)
+    return _unreached_event(progress, inapplicable)
 
 
 def _was_restarting(loss: TargetLost, finding: ServiceFinding | None) -> bool:

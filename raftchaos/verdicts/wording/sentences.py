@@ -653,14 +653,16 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:  #
             return f"{fault} of the step {_quoted(step)} {_shortfall(shortfall)} on {place}{detail}"
         case execution.NoOpenConnection(fault, step):
             return f"{fault} of the step {_quoted(step)} does not apply, because no connection was open at its start"
-        case execution.ErrorsDoNotApply(fault, step, habit):
+        case execution.ErrorsDoNotApply(fault, step, habit) | execution.FaultMissedService(fault, step, habit):
             behavior = {
                 "encrypts": "encrypts its calls",
                 "onlyListens": "only listens to the dependency",
                 "onlyReads": "wrote nothing on its old connections meanwhile",
-                "looksUpNothing": "sent no query to a name server meanwhile",
+                "looksUpNothing": "itself sent no query to a name server meanwhile",
+                "hasNoConnection": "had no connection open at its start",
             }[habit]
-            return f"{fault} of the step {_quoted(step)} does not apply, because the service {behavior}"
+            result = "does not apply" if habit == "onlyListens" else "affected nothing"
+            return f"{fault} of the step {_quoted(step)} {result}, because the service {behavior}"
         case execution.DependencyStayedDown(dependency, step):
             return (
                 f"{dependency} was not back when the step {_quoted(step)} ended, so the service's recovery was not "

@@ -3,6 +3,7 @@
 from typing import Final, assert_never
 
 from raftchaos.experiments.probe_summaries import RequestCounts
+from raftchaos.experiments.reasons.execution import MissedBecause
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, Suspect
 from raftchaos.reports import fixes
 from raftchaos.reports.text import count_of, format_count
@@ -40,10 +41,25 @@ def describe_requests(requests: RequestCounts | None, *, is_broken: bool, are_ow
     return f"Of {count_of(requests.total, 'request')}{sender} since the first fault, {' and '.join(clauses)}."
 
 
-def describe_idle_link(dependency: str | None) -> str:
-    """Return a clause on why an outage of a link without calls does not apply."""
-    name = _printable(dependency or "the dependency")
-    return f"the service made no call to {name} before, during or after the outages, and served its requests as usual"
+def advise_on_miss(cause: MissedBecause) -> str:
+    """Return how a fault that has missed the service can reach it."""
+    match cause:
+        case "encrypts":
+            return (
+                "For PostgreSQL or MySQL, allow `disableTls`, and let both ends accept plain connections. "
+                "Otherwise test the errors where the link has no TLS, or skip them."
+            )
+        case "onlyReads":
+            return "Probe a request that writes to the dependency."
+        case "looksUpNothing":
+            return (
+                "If nscd or nss-resolve makes the service's lookups, turn that off for the test, or skip the event. "
+                "If the service caches names, let the fault outlast that cache."
+            )
+        case "hasNoConnection":
+            return "Repeat the experiment under load, so that the service holds a connection to the dependency."
+        case _:
+            assert_never(cause)
 
 
 def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for each cause
@@ -217,7 +233,10 @@ def _advise_on_suspect(suspect: Suspect, cause: ServiceCause, dependency: str) -
         case Suspect.FAILED_START:
             return fixes.finish_start(dependency)
         case Suspect.IDLE_LINK:
-            return f"The service made no call to {dependency}. Probe a URL that calls it every time."
+            return (
+                f"The service made no call to {dependency}. Probe a URL that calls it every time. "
+                "If nothing does, skip the event."
+            )
         case Suspect.OLD_CONNECTIONS_UNUSED:
             return (
                 "Run the experiment again. No call was seen to use a silent connection, so the service's pool may have "

@@ -22,6 +22,8 @@ _HEALTH_SECONDS: Final = 8
 _BASELINE_REQUESTS: Final = 8
 _FLAWLESS_BASELINE_SECONDS: Final = 130
 """The longest wait for the requests which show that a route usually has no errors."""
+_KEPT_CONNECTION_MS: Final = 3000
+"""The age from which a connection is taken to outlast its call, as in discovery."""
 
 
 class Baseline(NamedTuple):
@@ -50,6 +52,16 @@ def learn_baseline(all_seconds: Sequence[Second], first_fault_ms: int, expectati
         work=work.learn_work(seconds, first_fault_ms, expectations, serves_requests=bool(calling_routes)),
         has_dependency=expectations.dependency is not None,
     )
+
+
+def connects_for_each_call(seconds: Sequence[Second]) -> bool:
+    """Return whether a service was seen to connect to the dependency repeatedly, and to keep no connection.
+
+    A pool that has merely run empty shows either no new connection, or one that has lasted.
+    """
+    links = [second.link() for second in seconds]
+    connecting_seconds = sum(link.attempts > link.refused for link in links)
+    return connecting_seconds > 1 and all(link.oldest_connection_ms < _KEPT_CONNECTION_MS for link in links)
 
 
 def object_to_baseline(baseline: Baseline) -> Evidence | None:

@@ -35,6 +35,7 @@ from raftchaos.probes.results.service_activity import LinkRole
 from raftchaos.verdicts.evaluation.service import answers, processes, suspects, work
 from raftchaos.verdicts.evaluation.service.baseline import (
     Baseline,
+    connects_for_each_call,
     learn_baseline,
     object_to_baseline,
     object_to_damage,
@@ -143,6 +144,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
             restarts=restarts,
             has_unchecked_work=has_unchecked_work,
             only_listens=baseline.work.only_listens,
+            connects_for_each_call=connects_for_each_call(baseline.seconds),
         )
 
     latest = _latest_fault(seconds, baseline, faults, expectations)

@@ -1,7 +1,7 @@
 """Tests of the result matrix: its cells, its wording and its reports."""
 
 from collections.abc import Callable
-from typing import Any
+from typing import Any, get_args
 
 import pytest
 from msgspec.structs import replace
@@ -20,7 +20,13 @@ from raftchaos.experiments.cells import (
 )
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.assertions import DefectiveWrites, WritesVerified
-from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, FaultAffectedNothing, NoOpenConnection
+from raftchaos.experiments.reasons.execution import (
+    ErrorsDoNotApply,
+    FaultAffectedNothing,
+    FaultMissedService,
+    MissedBecause,
+    NoOpenConnection,
+)
 from raftchaos.experiments.reasons.explanation import AnyReason
 from raftchaos.experiments.reasons.observations import FailedChecks, OutageTooLong
 from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect, RedirectErrorsIgnored
@@ -43,6 +49,7 @@ from raftchaos.verdicts.assembly.task_views import reason_view
 from raftchaos.verdicts.report.junit import experiment_suite
 from raftchaos.verdicts.results.report import ProbeState, TaskReport
 from raftchaos.verdicts.results.tasks import AssertionOutcome, ObservedService
+from raftchaos.verdicts.wording.service_sentences import advise_on_miss
 from tests.support.report.dependency_reports import Check, database_report
 from tests.support.report.judged_cells import observed_service, shown_cell
 from tests.support.report.suite_runs import view_of
@@ -187,26 +194,26 @@ def test_errors_that_do_not_apply_are_named_as_unchecked(verdict: Verdict, outco
     assert any("encrypts its calls" in note for note in matrix_text.build_table([cell]).notes)
 
 
-@pytest.mark.parametrize(
-    ("fault", "is_idle", "failure", "applies"),
-    [
-        (FaultKind.SHORT_OUTAGE, True, None, False),
-        (FaultKind.SHORT_OUTAGE, False, None, True),
-        (FaultKind.SHORT_OUTAGE, True, UNAVAILABLE, True),
-        (FaultKind.DOWN, True, None, True),
-    ],
-)
-def test_only_the_harmless_short_outage_of_an_idle_link_does_not_apply(
-    fault: FaultKind, is_idle: bool, failure: ProbeFailure | None, applies: bool
-) -> None:
-    finding = ServiceFinding("service shop", ServiceResult.UNKNOWN, ServiceCause.FAULT_NOT_MET)
-    observed = observed_service(finding, Suspect.IDLE_LINK if is_idle else None)
-    report = recovered(Verdict.INCONCLUSIVE, failure, observed)
-    report = with_reason(report, FaultAffectedNothing("packet_reject", "outage 1", ""))
+def without_evidence(report: TaskReport, reason: FaultAffectedNothing | FaultMissedService) -> TaskReport:
+    report = with_reason(report, reason)
     task = replace(report.task, status=TaskStatus.COMPLETED, reason_category=ReasonCategory.NO_EVIDENCE)
-    cell = shown_cell(replace(DOWN, fault=fault), replace(report, task=task))
-    assert cell.outcome is (CellOutcome.UNKNOWN if applies else CellOutcome.NOT_APPLICABLE)
-    assert any("made no call to db" in note for note in matrix_text.build_table([cell]).notes) != applies
+    return replace(report, task=task)
+
+
+@pytest.mark.parametrize("cause", get_args(MissedBecause))
+def test_a_fault_that_missed_the_service_is_inconclusive_with_advice(cause: MissedBecause) -> None:
+    report = without_evidence(recovered(Verdict.INCONCLUSIVE, None, RESUMED), FaultMissedService("fault", "one", cause))
+    cell = shown_cell(DOWN, report)
+    assert (cell.outcome, cell.is_service_broken, cell.advice) == (CellOutcome.UNKNOWN, False, advise_on_miss(cause))
+
+
+def test_the_outage_of_an_idle_link_is_inconclusive_with_advice() -> None:
+    finding = ServiceFinding("service shop", ServiceResult.UNKNOWN, ServiceCause.FAULT_NOT_MET, dependency="db")
+    report = recovered(Verdict.INCONCLUSIVE, None, observed_service(finding, Suspect.IDLE_LINK))
+    report = without_evidence(report, FaultAffectedNothing("packet_reject", "outage 1", ""))
+    cell = shown_cell(replace(DOWN, fault=FaultKind.SHORT_OUTAGE), report)
+    assert (cell.outcome, cell.is_service_broken) == (CellOutcome.UNKNOWN, False)
+    assert "made no call to db" in cell.advice
 
 
 def test_an_instance_whose_pages_decide_its_cell_is_not_said_to_have_jobs() -> None:

@@ -7,7 +7,12 @@ from raftchaos.cluster.state.runs import Run
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.experiments.cell_definition import CellDefinition
-from raftchaos.experiments.reasons.execution import FaultAffectedNothing, NoOpenConnection
+from raftchaos.experiments.reasons.execution import (
+    ErrorsDoNotApply,
+    FaultAffectedNothing,
+    FaultMissedService,
+    NoOpenConnection,
+)
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import ResolvedFault
@@ -55,17 +60,41 @@ def test_a_refusal_excuses_nothing_else(
     assert evidence_gap(fault, effect, refusal_effect) == FaultAffectedNothing(fault.type, "gone")
 
 
-def test_a_failover_without_an_open_connection_does_not_apply() -> None:
+def gap_of_observed_service(fault: ResolvedFault, effect: dict[str, int], **habits: bool) -> object:
+    """Return what is missing after a step with this fault, which a healthy service with these habits has survived."""
+    task = Task("t", orchestration("parallel", step("one", faults=(fault,))), ("a",), 1, 1, 1)
+    progress = Progress(task, [Run(RunId("t", 1, 0, "a", 1), RunStatus.SUCCEEDED, "a", effects=(effect,))])
+    return missing_evidence(
+        progress, ServiceFinding("shop", ServiceResult.SURVIVED, ServiceCause.REQUESTS_WELL, **habits)
+    )
+
+
+def test_a_failover_does_not_apply_only_to_a_service_that_connects_for_each_call() -> None:
     failover = ResolvedFault("dead_connections", {"dependency": "db"})
-    assert evidence_gap(failover, NO_TRAFFIC, ONE_CONNECTION) == NoOpenConnection("dead_connections", "gone")
-    assert evidence_gap(failover, ONE_CONNECTION, ONE_CONNECTION) is None
+    missed = FaultMissedService(failover.type, "one", "hasNoConnection")
+    assert gap_of_observed_service(failover, NO_TRAFFIC) == missed
+    gap = gap_of_observed_service(failover, NO_TRAFFIC, connects_for_each_call=True)
+    assert gap == NoOpenConnection(failover.type, "one")
+    assert gap_of_observed_service(failover, ONE_CONNECTION) is None
+
+
+def test_errors_do_not_apply_only_to_a_service_that_makes_no_calls() -> None:
+    errors = ResolvedFault("redis_error", {"dependency": "db"}, is_redirected=True)
+    gap = gap_of_observed_service(errors, NO_TRAFFIC, only_listens=True)
+    assert gap == ErrorsDoNotApply(errors.type, "one", "onlyListens")
+    assert gap_of_observed_service(errors, {"unreadable_tls": 2}) == FaultMissedService(errors.type, "one", "encrypts")
+
+
+def test_a_dns_fault_that_meets_no_query_has_missed_the_service() -> None:
+    fault = ResolvedFault("dns_failure", {"service": "shop"})
+    assert gap_of_observed_service(fault, NO_TRAFFIC) == FaultMissedService(fault.type, "one", "looksUpNothing")
 
 
 @pytest.mark.parametrize(
     ("cell", "connections", "expected_steps"),
     [(CellDefinition("shop", "db", "failover"), 0, 1), (CellDefinition("shop", "db", "failover"), 1, 2), (None, 0, 2)],
 )
-def test_a_cell_that_does_not_apply_runs_no_further_step(
+def test_a_failover_without_a_connection_runs_no_further_step(
     cell: CellDefinition | None, connections: int, expected_steps: int
 ) -> None:
     driver = StateMachineDriver(nodes=1, check_all=False)
@@ -76,7 +105,8 @@ def test_a_cell_that_does_not_apply_runs_no_further_step(
     driver.accept("t", orchestration("parallel", *steps, steady_state=(probe(),), cell=cell))
     task = driver.finish("t")
     assert (task.status, len(driver.activated_runs)) == ("completed", expected_steps)
-    assert (NoOpenConnection("dead_connections", "silent") in task.explanation.reasons) == (not connections)
+    missed = FaultMissedService("dead_connections", "silent", "hasNoConnection")
+    assert (missed in task.explanation.reasons) == (not connections)
 
 
 @pytest.mark.parametrize(

@@ -405,7 +405,16 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (
         execution.ErrorsDoNotApply("redis_error", "one", "encrypts"),
-        "redis_error of the step 'one' does not apply, because the service encrypts its calls",
+        "redis_error of the step 'one' affected nothing, because the service encrypts its calls",
+    ),
+    (
+        execution.ErrorsDoNotApply("redis_error", "one", "onlyListens"),
+        "redis_error of the step 'one' does not apply, because the service only listens to the dependency",
+    ),
+    (
+        execution.FaultMissedService("dns_failure", "one", "looksUpNothing"),
+        "dns_failure of the step 'one' affected nothing, because the service itself sent no query to a name server "
+        "meanwhile",
     ),
     (execution.FaultAffectedNothing("latency", "one", "idle"), "latency of the step 'one' affected nothing: idle"),
     (

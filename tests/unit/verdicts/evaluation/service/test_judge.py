@@ -854,3 +854,17 @@ def test_a_real_run_gets_its_true_cause(path: Path) -> None:
     recording = msgspec.json.decode(path.read_bytes(), type=Recording)
     judgment = judge_service(recording.seconds, recording.faults, Expectations(**recording.expectations))
     assert judgment.finding.cause is recording.cause
+
+
+@pytest.mark.parametrize(
+    ("connections", "expected"),
+    [
+        pytest.param({"attempts": 2, "open_connections": 0}, True, id="one for each call"),
+        pytest.param({"attempts": 1, **OLD}, False, id="a pool with an overflow"),
+        pytest.param({"open_connections": 0}, False, id="an empty pool"),
+        pytest.param({"attempts": 2, "refused": 2, "open_connections": 0}, False, id="all are refused"),
+    ],
+)
+def test_a_service_connects_for_each_call_only_if_that_was_seen(connections: dict[str, int], expected: bool) -> None:
+    usual = activity(page(), link(**connections))
+    assert judge(Sample(usual, usual, usual)).finding.connects_for_each_call == expected
