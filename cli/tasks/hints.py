@@ -38,7 +38,7 @@ from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER
 lazy from raftchaos.client.api_client import Client
 lazy from raftchaos.verdicts.results.tasks import FaultView, PreviewResponse, TaskView
-lazy from raftchaos.verdicts.wording.service_sentences import advise_on_miss
+lazy from raftchaos.verdicts.wording.service_sentences import correction_for_miss
 
 _FIRST_CALL_TIMEOUT_SECONDS: Final = 4.0
 """How long to wait before warning about an unused proxy. This gives all nodes time to learn of a proxy's first use.
@@ -117,7 +117,8 @@ async def _corrections(client: Client, view: TaskView, initial_errors: Awaitable
         plain_causes = (NoOpenConnection, ErrorsDoNotApply, DependencyStayedDown, RestartFailed, ServiceFinding)
         if any(reason.is_of(*plain_causes, FaultMissedService) for reason in view.reasons):
             # The verdict names the cause, which has nothing to do with proxies.
-            return [advise_on_miss(miss.facts["cause"]) for miss in view.reasons if miss.is_of(FaultMissedService)]
+            causes = (reason.facts["cause"] for reason in view.reasons if reason.is_of(FaultMissedService))
+            return list(map(correction_for_miss, causes))
         if any(reason.is_of(FaultFellShort) for reason in view.reasons[:1]):
             return []  # The fault had an effect, and the verdict says by how much it was too weak.
         coverages = (coverage for step in view.steps for run in step.runs for coverage in run.coverage)

@@ -42,22 +42,28 @@ def describe_requests(requests: RequestCounts | None, *, is_broken: bool, are_ow
 
 
 def advise_on_miss(cause: MissedBecause) -> str:
-    """Return how a fault that has missed the service can reach it."""
+    """Return a sentence on how a fault that has missed the service can reach it."""
+    clause = correction_for_miss(cause)
+    return f"{clause[0].upper()}{clause[1:]}."
+
+
+def correction_for_miss(cause: MissedBecause) -> str:
+    """Return the same advice as a clause without an initial capital or a final period."""
     match cause:
         case "encrypts":
             return (
-                "For PostgreSQL or MySQL, allow `disableTls`, and let both ends accept plain connections. "
-                "Otherwise test the errors where the link has no TLS, or skip them."
+                "skip the event, or test it without TLS: for PostgreSQL or MySQL, allow `disableTls`, and let both "
+                "ends accept plain connections"
             )
         case "onlyReads":
-            return "Probe a request that writes to the dependency."
+            return "probe a request that writes to the dependency"
         case "looksUpNothing":
             return (
-                "If nscd or nss-resolve makes the service's lookups, turn that off for the test, or skip the event. "
-                "If the service caches names, let the fault outlast that cache."
+                "if nscd or nss-resolve makes the service's lookups, skip the event or turn that off; "
+                "if the service caches names, let the fault outlast that cache"
             )
         case "hasNoConnection":
-            return "Repeat the experiment under load, so that the service holds a connection to the dependency."
+            return "put the service under load, so that it holds a connection to the dependency"
         case _:
             assert_never(cause)
 

@@ -64,7 +64,7 @@ def test_dns_fails_is_inconclusive_behind_nscd(host: Host) -> None:
     result = host.attempt("COLUMNS=500 raftchaos run chaos/experiments/*-dns-failure.yaml --wait 2>&1", timeout=400)
     assert result.exit_code == 4, result.output
     assert "sent no query to a name server" in result.output
-    assert "If nscd or nss-resolve makes the service's lookups" in result.output
+    assert "if nscd or nss-resolve makes the service's lookups" in result.output
 
 
 def test_a_failover_does_not_apply_to_a_service_that_connects_for_each_call(host: Host) -> None:

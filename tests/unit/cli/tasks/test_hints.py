@@ -13,6 +13,7 @@ from raftchaos.experiments.reasons.execution import (
     DependencyNotUsed,
     FaultAffectedNothing,
     FaultFellShort,
+    FaultMissedService,
 )
 from raftchaos.verdicts.assembly.task_views import reason_view
 from tests.support.api.task_views import step, task
@@ -48,6 +49,14 @@ async def test_a_fault_that_was_too_weak_is_not_said_to_have_affected_nothing() 
     view = task(verdict="inconclusive", reasonCategory="noEvidence", reasons=[reason_view(reason)])
     async with Client(["127.0.0.1:1"]) as client:
         assert await collect_corrections(client, asyncio.sleep(0), [view]) == []
+
+
+async def test_a_fault_that_missed_the_service_gets_a_clause_for_its_cause() -> None:
+    reason = FaultMissedService("dead_connections", "one", "hasNoConnection")
+    view = task(verdict="inconclusive", reasonCategory="noEvidence", reasons=[reason_view(reason)])
+    async with Client(["127.0.0.1:1"]) as client:
+        (hint,) = await collect_corrections(client, asyncio.sleep(0), [view])
+    assert hint == "put the service under load, so that it holds a connection to the dependency"
 
 
 async def test_a_fault_on_a_discovered_dependency_gets_no_hint_about_proxies() -> None:
