@@ -362,6 +362,11 @@ def restart_and_address_notes(plan: ServicePlan) -> list[str]:
             f"would start again. With a command in the peer's --plugins folder, add --force {allow} "
             f"--restart-command {unsupervised[0]} COMMAND"
         )
+    notes += [
+        f"no restart of {dependency.name}, because {_takes_down(plan, dependency.bound_services)}"
+        for dependency in plan.dependencies
+        if LeftOut.RESTART_TAKES_DOWN_OTHERS in left_out_events(plan, dependency)
+    ]
     if unnamed := names_with(LeftOut.NEW_ADDRESS_WITHOUT_NAME):
         notes.append(
             f"no new address for {', '.join(unnamed)}, because {plan.service.name} was not seen to look up a name. "
@@ -381,6 +386,7 @@ def restart_and_address_notes(plan: ServicePlan) -> list[str]:
             f"--restart-command {service} COMMAND"
         ),
         LeftOut.START_IN_CONTAINER: "a new container gets a new network, which would lack the fault",
+        LeftOut.START_TAKES_DOWN_OTHERS: _takes_down(plan, plan.service.bound_services),
     }
     notes += [f"no start during an outage, because {text}" for key, text in start_obstacles.items() if names_with(key)]
     if not can_cut_off_instance(plan.service):
@@ -388,6 +394,19 @@ def restart_and_address_notes(plan: ServicePlan) -> list[str]:
             f'no "one instance", because {service} has no other that could take over. If it gets one, add --force'
         )
     return notes
+
+
+def _takes_down(plan: ServicePlan, bound_services: Sequence[str]) -> str:
+    """Return which services a restart would take down without a consent, and how to give that."""
+    names = plan.unconsented(bound_services)
+    if names == [plan.service.name]:
+        remedy = f"add --force --allow {Consent.RESTART_SERVICE}"
+    else:
+        remedy = f"use a suite (`init --all`) that allows {Consent.RESTART_SERVICE} for each"
+    return (
+        f"systemd would also restart {', '.join(names)} (through Requires=, BindsTo= or PartOf=). "
+        f"To accept this, {remedy}"
+    )
 
 
 def store_secrets(draft: ApplicationDraft | None, folder: Path) -> str | None:

@@ -49,6 +49,10 @@ _LEFT_OUT_EVENTS: Final[Mapping[str, str]] = {
         "peer's --plugins folder, give {service} `restartCommands: {{{dependency}: COMMAND}}`, and add "
         "restartDependency to `allow`"
     ),
+    LeftOut.RESTART_TAKES_DOWN_OTHERS: (
+        "no restart of {dependencies}, because systemd would also restart the units that have Requires=, BindsTo= or "
+        "PartOf= on it. Their services must be listed, with restartService in `allow`, and not be in `never`"
+    ),
     LeftOut.NEW_ADDRESS_WITHOUT_NAME: (
         "no new address for {links}, because no lookup was seen. If a service looks up a name only at its start, say "
         "so, as with `dnsNames: {{{dependency}: NAME}}` for {service}"
@@ -64,6 +68,11 @@ _LEFT_OUT_EVENTS: Final[Mapping[str, str]] = {
         "folder, give {service} `restartCommands: {{{service}: COMMAND}}`, and add restartService to `allow`"
     ),
     LeftOut.START_IN_CONTAINER: "no start during an outage for {services}, because a new container lacks the fault",
+    LeftOut.START_TAKES_DOWN_OTHERS: (
+        "no start during an outage for {services}, because systemd would also restart the units that have Requires=, "
+        "BindsTo= or PartOf= on it. Their services must be listed, with restartService in `allow`, and not be in "
+        "`never`"
+    ),
 }
 
 

@@ -41,12 +41,16 @@ _MISSING_EVENTS: Final = {
     "restartWithoutConsent": "no restart without `allow: [restartDependency]`",
     "restartOfSystemProgram": "no restart of a system program, unless `restartCommands` has one",
     "restartWithoutSupervisor": "no restart, because nothing is known to start it again; see `restartCommands`",
+    "restartTakesDownOthers": "no restart, because systemd would also restart a service that lacks `restartService`",
     "newAddressWithoutName": "no new address, because no lookup of its name was seen; see `dnsNames`",
     "dnsWithoutLookup": "no DNS failure, because no lookup of a name was seen",
     "dnsBesideOtherLinks": "no DNS failure, because that would also reach links that are excluded or not listed",
     "startWithoutConsent": "no start during an outage without `allow: [restartService]`",
     "startWithoutSupervisor": "no start during an outage, because nothing is known to start the service again",
     "startInContainer": "no start during an outage, because a new container would not have the fault",
+    "startTakesDownOthers": (
+        "no start during an outage, because systemd would also restart a service that lacks `restartService`"
+    ),
 }
 
 

@@ -50,6 +50,8 @@ class SeenService(Record, frozen=True, omit_defaults=True):
     links: tuple[SeenLink, ...] = ()
     is_gone: bool = False
     """Whether the latest watch has shown that it runs nowhere."""
+    bound_services: tuple[ServiceName, ...] = ()
+    """The other services that systemd takes down with a restart of this one."""
 
 
 SeenServices = Mapping[str, SeenService]

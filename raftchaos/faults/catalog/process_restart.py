@@ -18,6 +18,7 @@ from raftchaos.faults.parameters.host_fault_type import HostFaultType
 from raftchaos.faults.parameters.process_selector import SELECTION_RULE, ProcessSelection
 
 _UNIT_NAME: Final = re.compile(r"[A-Za-z0-9_][A-Za-z0-9:_.\\@-]*\.(?:service|socket|target|scope)")
+_MAX_ALSO_RESTARTED: Final = 200
 
 
 class ProcessRestartParameters(ProcessSelection):
@@ -58,11 +59,19 @@ class ProcessRestartParameters(ProcessSelection):
         ServiceName | None,
         "Like `dependency`, for the service that is being tested. Requires `safety: {allow: [restartService]}`.",
     ] = None
+    also_restarts: Annotated[
+        Annotated[list[ServiceName], Meta(min_length=1, max_length=_MAX_ALSO_RESTARTED)] | None,
+        "The other services that systemd restarts too, as with Requires= or PartOf=. A restart that would take down "
+        "any other is refused. Requires `safety: {allow: [restartService]}`.",
+    ] = None
     every: EveryParameter = None
 
     def validate(self) -> Violation | None:
         if self.dependency is not None and self.service is not None:
             return ExclusiveFields(("service", "dependency"))
+        name = self.unit or self.service or self.dependency
+        if self.also_restarts is not None and (name is None or is_address(name)):
+            return FieldConflict("alsoRestarts together with unit, service, or a dependency that has a peer")
         if (self.dependency or self.service) is not None:
             if self.unit is not None or self.has_selector or self.every is not None:
                 return FieldConflict("service or dependency without unit, every or a process selector")

@@ -13,6 +13,7 @@ A node's *inventory* lists its services with their processes and addresses. Faul
 - `lookup_observer` tells `watch` which names were looked up. DNS responses are the only payload that is read.
 - `server_names` finds the host names of servers. It looks them up with `service_dns`, and keeps `name_history`.
 - `releases` tells which release of a service runs. Like `server_names`, it gives up at a `deadline`.
+- `units` asks systemd for the units of a service, and for the other services that their restart takes down.
 - `truncation` limits the size of an inventory that is sent to another node.
 - `join` builds the map, in which `link_protocol` names the protocols.
 

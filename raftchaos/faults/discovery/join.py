@@ -366,6 +366,7 @@ def _describe_services(networks: Sequence[_Network], clients: set[str | None]) -
     instances_by_name = defaultdict(list)
     aliases_by_name: dict[str, set[str]] = defaultdict(set)
     releases_by_name: dict[str, set[str]] = defaultdict(set)
+    bound_by_name: dict[str, set[str]] = {}
     kinds_by_name = {}
     for network in networks:
         for service in network.services:
@@ -382,6 +383,8 @@ def _describe_services(networks: Sequence[_Network], clients: set[str | None]) -
                 instances_by_name[service.name].append(instance)
                 aliases_by_name[service.name].update(service.aliases)
                 releases_by_name[service.name].update(service.releases)
+                if service.bound_services is not None:
+                    bound_by_name.setdefault(service.name, set()).update(service.bound_services)
                 kinds_by_name[service.name] = service.kind
     return tuple(
         MappedService(
@@ -390,6 +393,7 @@ def _describe_services(networks: Sequence[_Network], clients: set[str | None]) -
             aliases=tuple(sorted(aliases_by_name[name])),
             instances=tuple(instances_by_name[name]),
             release=releases.combine(releases_by_name[name]),
+            bound_services=tuple(sorted(bound_by_name[name])) if name in bound_by_name else None,
         )
         for name, kind in sorted(kinds_by_name.items())
     )

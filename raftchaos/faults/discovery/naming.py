@@ -9,7 +9,13 @@ from typing import Final
 
 from raftchaos.faults.machine.containers import container_ids
 from raftchaos.faults.machine.pods import parse_pod_uid
-from raftchaos.faults.results.inventory import OWN_SERVICE, AddressTranslation, DiscoveryGap, ServiceKind
+from raftchaos.faults.results.inventory import (
+    OWN_SERVICE,
+    AddressTranslation,
+    DiscoveryGap,
+    ServiceKind,
+    service_of_unit,
+)
 
 _LAUNCHER_UNITS: Final = frozenset(
     {"cron", "crond", "getty", "rc-local", "runit", "ssh", "sshd", "supervisor", "supervisord", "user"}
@@ -18,8 +24,6 @@ _LAUNCHER_UNITS: Final = frozenset(
 _UNIT_NAME: Final = re.compile(r"[\w:.\\-]+(@[\w:.@\\-]*)?", re.ASCII)
 """The names that systemd allows for units. A user with a delegated cgroup can give its subgroups any other name."""
 _USER_MANAGER: Final = re.compile(r"/user@([0-9]+)\.service/")
-_HOST_AND_PORT: Final = re.compile(r"[\w.-]+:[0-9]+")
-"""A name that a fault would take for an address."""
 _MAX_NAME_LENGTH: Final = 128
 """The length to which names are cut that any user can choose. It is well below the limit of a fault's parameters."""
 _INTERPRETER: Final = re.compile(r"(python|pypy|node|nodejs|bun|ruby|php|perl|java)[\d.]*")
@@ -129,14 +133,11 @@ def name_service(
         return ServiceName(cgroups.container_id[:_SHORT_ID_LENGTH], ServiceKind.CONTAINER)
     if cgroups.unit is None or cgroups.unit == own_cgroups.unit:
         return ServiceName(program, ServiceKind.PROGRAM)
-    template, _, instance = cgroups.unit.partition("@")
+    template, _, _ = cgroups.unit.partition("@")
     if template in _LAUNCHER_UNITS:
         return ServiceName(program, ServiceKind.PROGRAM)
-    # shop@1 and shop@2 are copies of one service, while gunicorn@shop and gunicorn@billing are different services.
-    name = template if instance.isdigit() else cgroups.unit
-    if _HOST_AND_PORT.fullmatch(name):
-        return ServiceName(f"{name}.service", ServiceKind.UNIT)
-    aliases = {template, f"{name}.service"} - {name}
+    name = service_of_unit(f"{cgroups.unit}.service")
+    aliases = set() if name.endswith(".service") else {template, f"{name}.service"} - {name}
     return ServiceName(name, ServiceKind.UNIT, tuple(sorted(aliases)))
 
 

@@ -33,6 +33,7 @@ from raftchaos.faults.discovery.tracepoint import (
     TraceEvent,
 )
 from raftchaos.faults.discovery.truncation import truncate_inventory
+from raftchaos.faults.discovery.units import find_bound_services
 from raftchaos.faults.discovery.unix_sockets import paths_held_by, read_socket_paths
 from raftchaos.faults.netstack.netns import NetNamespace
 from raftchaos.faults.results.inventory import (
@@ -329,13 +330,15 @@ def _find_protocols(
 def _with_details(
     services: Collection[LocalService], calls: Iterable[OutboundCall], images: Mapping[str, Sequence[str]]
 ) -> tuple[LocalService, ...]:
-    """Add their Unix sockets and releases to the services that listen or call, since only those appear in the map."""
+    """Add what only a watch reads to the services that listen or call, since only those appear in the map."""
     clients = {(call.namespace, call.service) for call in calls}
 
     def is_mapped(service: LocalService) -> bool:
         return bool(service.pids and (service.listeners or (service.namespace, service.name) in clients))
 
-    releases = find_releases([each for each in services if is_mapped(each) and each.name != OWN_SERVICE], images)
+    mapped = [service for service in services if is_mapped(service) and service.name != OWN_SERVICE]
+    releases = find_releases(mapped, images)
+    bound = find_bound_services(mapped)
     paths_by_namespace: dict[int, dict[int, str]] = {}
     completed = []
     for service in services:
@@ -345,7 +348,9 @@ def _with_details(
                 namespace = NetNamespace(service.namespace, f"/proc/{service.pids[0]}/ns/net")
                 paths_by_namespace[service.namespace] = read_socket_paths(namespace)
             paths = paths_held_by(service.pids, paths_by_namespace[service.namespace])
-        completed.append(replace(service, unix_sockets=paths, releases=releases.get(service, ())))
+        completed.append(
+            replace(service, unix_sockets=paths, releases=releases.get(service, ()), bound_services=bound.get(service))
+        )
     return tuple(completed)
 
 

@@ -38,6 +38,8 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
     """
     call: dict[str, Any] | None
     """The parameter `call`, which limits a proxy fault to single calls. An empty mapping selects every call."""
+    also_restarts: tuple[str, ...] = ()
+    """The services that go down with a restart of another."""
     pulse: Pulse | None
     every: Every | None
 
@@ -61,6 +63,7 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
             external_host=_decode_optional(parameters.get("externalHost"), str),
             match=_decode_optional(parameters.get("match"), dict[str, Any]),
             call=_decode_optional(parameters.get("call"), dict[str, Any]),
+            also_restarts=_decode_optional(parameters.get("alsoRestarts"), tuple[str, ...]) or (),
             pulse=_decode_optional(parameters.get("pulse"), Pulse),
             every=_decode_optional(parameters.get("every"), Every),
         )

@@ -17,18 +17,19 @@ import time
 from collections.abc import Callable, Sequence
 from typing import Final, Protocol
 
-from raftchaos.common.errors import InjectionFailed, NotFound, Refused
+from raftchaos.common.errors import InjectionFailed, Refused
 from raftchaos.common.network.container_engine import EngineVersion, is_removed_when_stopped, read_engine_version
 from raftchaos.common.subprocesses import spawn
-from raftchaos.faults.discovery.naming import parse_cgroups
+from raftchaos.faults.discovery.units import system_unit_of
 from raftchaos.faults.machine import containers, procfs, systemd
 from raftchaos.faults.machine.procfs import ProcessStatus
+from raftchaos.faults.machine.unit_graph import Unit
 from raftchaos.faults.process import container_restart
 from raftchaos.faults.process.replacement import ProcessSnapshot
 from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.results.inventory import LocalService, ServiceKind
 
-_COMMAND_HINT: Final = (
+COMMAND_HINT: Final = (
     "put a command that restarts it into the peer's --plugins folder, and give its name as `command`, "
     "or to `init --restart-command`"
 )
@@ -63,48 +64,45 @@ def _processes_of(instances: Sequence[LocalService]) -> list[ProcessStatus]:
     return list(filter(None, (procfs.read_process(pid) for instance in instances for pid in instance.pids)))
 
 
-def start_command(name: str) -> list[str]:
-    """Return the command that starts a service without processes. Raises `NotFound` unless its unit has failed."""
-    unit = f"{name.removesuffix('.service')}.service"
-    if capabilities.unsupported_reason(["systemd"]) or not systemd.has_failed(unit):
-        raise NotFound(f"the service {name} does not run on this node, and is no unit that failed", hint=_COMMAND_HINT)
-    return systemd.restart_command([unit], may_start=True)
-
-
-def supervisor_command(
-    instances: Sequence[LocalService], own_pids: frozenset[int], *, may_start: bool = False
-) -> list[str]:
-    """Return the command with which systemd or the container engine restarts some running instances.
-
-    Args:
-        may_start: Whether a unit is started even if it has ended meanwhile, as another fault of the step may cause.
+def find_units(instances: Sequence[LocalService], own_pids: frozenset[int], *, has_own_command: bool) -> list[Unit]:
+    """Return the systemd units of some running instances, if they have any.
 
     Raises:
-        Refused: Nothing is known to start them again.
+        Refused: systemd is to restart them, but a process has no unit of the system, or has that of the peer.
+    """
+    if {instance.kind for instance in instances} != {ServiceKind.UNIT}:
+        return []
+    if has_own_command and capabilities.unsupported_reason(["systemd"]):
+        return []
+    units = set()
+    for process in main_processes(instances):
+        unit = system_unit_of(process.pid)
+        if unit is not None and (has_own_command or _is_in_unit(process, unit, own_pids)):
+            units.add(unit)
+        elif not has_own_command:
+            raise Refused(
+                f"the process {process} of {instances[0].name} belongs to no unit of the system", hint=COMMAND_HINT
+            )
+    return systemd.read_units(sorted(units))
+
+
+def _is_in_unit(process: ProcessStatus, unit: str, own_pids: frozenset[int]) -> bool:
+    return any(member.pid == process.pid for member in systemd.unit_processes(unit, own_pids))
+
+
+def engine_command(instances: Sequence[LocalService]) -> list[str]:
+    """Return the command with which the container engine restarts some running instances.
+
+    Raises:
+        Refused: They are no containers, or nothing is known to start them again.
     """
     name = instances[0].name
-    kinds = {instance.kind for instance in instances}
-    if kinds == {ServiceKind.UNIT}:
-        return systemd.restart_command(_units_of(name, main_processes(instances), own_pids), may_start=may_start)
-    if kinds <= {ServiceKind.COMPOSE, ServiceKind.CONTAINER}:
+    if {instance.kind for instance in instances} <= {ServiceKind.COMPOSE, ServiceKind.CONTAINER}:
         container_ids = sorted({container_id for instance in instances for container_id in instance.container_ids})
         return spawn.python_command("-m", container_restart.__name__, _engine_of(name, container_ids), *container_ids)
     raise Refused(
-        f"{name} is neither a systemd unit nor a container, so raftchaos could not start it again", hint=_COMMAND_HINT
+        f"{name} is neither a systemd unit nor a container, so raftchaos could not start it again", hint=COMMAND_HINT
     )
-
-
-def _units_of(name: str, processes: Sequence[ProcessStatus], own_pids: frozenset[int]) -> list[str]:
-    units = set()
-    for process in processes:
-        membership = parse_cgroups(containers.read_cgroup_file(process.pid) or "")
-        unit = f"{membership.unit}.service"
-        # A user's own instance of systemd may have a unit with the same name as one of the system.
-        is_system_unit = membership.unit is not None and membership.manager is None
-        if not is_system_unit or process.pid not in {member.pid for member in systemd.unit_processes(unit, own_pids)}:
-            raise Refused(f"the process {process} of {name} belongs to no unit of the system", hint=_COMMAND_HINT)
-        units.add(unit)
-    return sorted(units)
 
 
 def _engine_of(name: str, container_ids: Sequence[str]) -> str:
@@ -117,14 +115,14 @@ def _engine_of(name: str, container_ids: Sequence[str]) -> str:
             continue
         if is_temporary:
             # A systemd unit or a script usually waits for such a container, and cleans up as soon as it stops.
-            raise Refused(f"the container {name} was started with --rm, so it may not start again", hint=_COMMAND_HINT)
+            raise Refused(f"the container {name} was started with --rm, so it may not start again", hint=COMMAND_HINT)
         if not finishes_restart_alone(version):
             raise Refused(
                 f"the engine of the container {name} might leave it stopped if raftchaos were killed in the restart",
-                hint=f"use Docker 24.0.7 or later, or {_COMMAND_HINT}",
+                hint=f"use Docker 24.0.7 or later, or {COMMAND_HINT}",
             )
         return socket_path
-    raise Refused(f"no container engine responded for the container {name}", hint=_COMMAND_HINT)
+    raise Refused(f"no container engine responded for the container {name}", hint=COMMAND_HINT)
 
 
 def finishes_restart_alone(version: EngineVersion) -> bool:

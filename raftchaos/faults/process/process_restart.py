@@ -2,7 +2,7 @@
 
 A successful command does not prove that the service was restarted. A process counts as restarted only once it has
 exited, and the counter `affected` is the number of such processes. `dependency_restart` has what is peculiar to the
-parameters `service` and `dependency`.
+parameters `service` and `dependency`, and `unit_restart` what is peculiar to systemd.
 
 The fault's parameters are defined in `raftchaos.faults.catalog.process_restart`.
 """
@@ -10,14 +10,14 @@ The fault's parameters are defined in `raftchaos.faults.catalog.process_restart`
 import asyncio
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from subprocess import DEVNULL
-from typing import Final
+from typing import Final, NamedTuple
 
-from raftchaos.common.errors import InjectionFailed, Refused
+from raftchaos.common.errors import InjectionFailed, NotFound, Refused
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.subprocesses import spawn
 from raftchaos.common.subprocesses.plugin_files import plugin_executable
@@ -27,10 +27,12 @@ from raftchaos.faults.catalog.process_restart import FAULT, ProcessRestartParame
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.machine import containers, selector, systemd
 from raftchaos.faults.machine.procfs import ProcessStatus
-from raftchaos.faults.process import dependency_restart, own_container
+from raftchaos.faults.machine.unit_graph import Unit
+from raftchaos.faults.process import dependency_restart, own_container, unit_restart
 from raftchaos.faults.process.dependency_restart import ConnectionWatch, ProcessWatch, RestartWatch, StartWatch
 from raftchaos.faults.process.replacement import ProcessSnapshot
 from raftchaos.faults.requirements import capabilities
+from raftchaos.faults.results.inventory import LocalService
 from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.faults.target_cache import TargetCache
 from raftchaos.faults.traffic import Selection
@@ -48,6 +50,14 @@ _SIGNAL_EXIT_CODE_BASE: Final = 128
 """As in a shell, a command that a signal has ended has this exit code plus the signal's number."""
 
 
+class _Commands(NamedTuple):
+    """What a restart runs."""
+
+    restart: list[str]
+    catch_up: list[str] | None = None
+    """The command for the end of the step, which starts the units that went down with the restart and stayed so."""
+
+
 @dataclass(slots=True)
 class _Restart:
     """The state of one injection: the original processes and the command that restarts them."""
@@ -55,6 +65,7 @@ class _Restart:
     snapshot: ProcessSnapshot
     reselect: Callable[[], list[ProcessStatus]]
     command: spawn.Process | None = None
+    catch_up: list[str] | None = None
 
     def count_exited(self) -> int:
         """Return how many of the original processes have exited."""
@@ -77,6 +88,7 @@ class _NamedRestart:
 
     watch: RestartWatch
     command: spawn.Process | None = None
+    catch_up: list[str] | None = None
     command_seen_at: float = 0.0
     """The last time at which the command was known to be running, in seconds of `time.monotonic`."""
 
@@ -98,9 +110,9 @@ class _NamedRestart:
 
 @dataclass(frozen=True, slots=True)
 class _RestartPlan:
-    """The command that restarts a service or a dependency, and the blocking function that begins to watch it."""
+    """The commands that restart a service or a dependency, and the blocking function that begins to watch it."""
 
-    command: list[str]
+    commands: _Commands
     start_watch: Callable[[], RestartWatch]
 
 
@@ -140,23 +152,22 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
                     f"the unit {parameters.unit} is not running, so it cannot be restarted",
                     hint=InspectWith("systemctl list-units --type=service --state=running", "the running units"),
                 )
+            self._unnamed_commands(parameters)
             return (selector.make_target_name("unit", parameters.unit),)
         return (selector.make_target_name("command", self._program(parameters).name),)
 
     def _resolve_dependency(self, parameters: ProcessRestartParameters) -> _RestartPlan:
         name = str(parameters.dependency)
         if address := Selection(dependency=name).called_address:
-            return _RestartPlan(self._plugin_command(parameters), partial(ConnectionWatch, address))
+            return _RestartPlan(_Commands(self._plugin_command(parameters)), partial(ConnectionWatch, address))
         find_instances = partial(self._host.services.find_local_servers, name)
         instances = find_instances()
         own_pids = self._host.own_pids()
         processes = selector.check_selection(dependency_restart.listening_processes(instances), own_pids, name)
-        if parameters.command is None:
-            command = dependency_restart.supervisor_command(instances, own_pids)
-        else:
-            command = self._plugin_command(parameters)
+        units = dependency_restart.find_units(instances, own_pids, has_own_command=parameters.command is not None)
+        commands = self._commands(parameters, instances, units)
         return _RestartPlan(
-            command, partial(ProcessWatch, processes, lambda: dependency_restart.listening_processes(find_instances()))
+            commands, partial(ProcessWatch, processes, lambda: dependency_restart.listening_processes(find_instances()))
         )
 
     def _resolve_service(self, parameters: ProcessRestartParameters) -> _RestartPlan:
@@ -166,18 +177,59 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
         def select() -> list[ProcessStatus]:
             return dependency_restart.main_processes(find_instances())
 
-        own_command = None if parameters.command is None else self._plugin_command(parameters)
         instances = find_instances()
+        has_own_command = parameters.command is not None
         if not instances:
-            return _RestartPlan(own_command or dependency_restart.start_command(name), partial(StartWatch, select))
+            failed = unit_restart.failed_units(name)
+            if not (failed or has_own_command):
+                raise NotFound(
+                    f"the service {name} does not run on this node, and is no unit that failed",
+                    hint=dependency_restart.COMMAND_HINT,
+                )
+            return _RestartPlan(self._commands(parameters, instances, failed), partial(StartWatch, select))
         own_pids = self._host.own_pids()
         processes = selector.check_selection(dependency_restart.main_processes(instances), own_pids, name)
-        command = own_command or dependency_restart.supervisor_command(instances, own_pids, may_start=True)
-        return _RestartPlan(command, partial(ProcessWatch, processes, select))
+        running = dependency_restart.find_units(instances, own_pids, has_own_command=has_own_command)
+        commands = self._commands(parameters, instances, [*running, *unit_restart.failed_copies(running)])
+        return _RestartPlan(commands, partial(ProcessWatch, processes, select))
+
+    def _unnamed_commands(self, parameters: ProcessRestartParameters) -> _Commands:
+        """Return the commands for a restart without `service` and `dependency`."""
+        if parameters.unit is None:
+            return _Commands(self._plugin_command(parameters))
+        return self._commands(parameters, (), systemd.read_units([parameters.unit]))
+
+    def _commands(
+        self, parameters: ProcessRestartParameters, instances: Sequence[LocalService], units: Sequence[Unit]
+    ) -> _Commands:
+        """Return the commands that restart some instances, or their units if they have any.
+
+        An operator's command is assumed to restart the units through systemd, and so to take down the same services.
+
+        Raises:
+            Refused: The restart would take down other services than `alsoRestarts` says, or nothing can perform it.
+        """
+        listed = parameters.also_restarts or ()
+        restart = unit_restart.plan_restart(units, listed)
+        restart.check(listed, self._host.own_pids())
+        if parameters.service is None:
+            # The verdict excuses the exit of a listed service, so a list that is too long could hide a crash.
+            for name in sorted(set(listed) - restart.other_services.keys()):
+                if self._host.services.find_local_instances(name):
+                    raise Refused(
+                        f"systemd would not restart {name} together with {parameters.dependency or parameters.unit}",
+                        hint="remove it from `alsoRestarts`, or repeat `raftchaos init`",
+                    )
+        if parameters.command is not None:
+            return _Commands(self._plugin_command(parameters))
+        if units:
+            return _Commands(restart.command(may_start=parameters.service is not None), restart.catch_up_command())
+        return _Commands(dependency_restart.engine_command(instances))
 
     def traffic_access(self, parameters: ProcessRestartParameters, target: str) -> TrafficAccess:
-        """Return that a service or a dependency is restarted, if the parameters name one."""
-        return TrafficAccess(restarted_dependency=parameters.dependency, restarted_service=parameters.service)
+        """Return the services and the dependency that are restarted, as far as the parameters name them."""
+        services = filter(None, [parameters.service, *(parameters.also_restarts or ())])
+        return TrafficAccess(restarted_dependency=parameters.dependency, restarted_service=", ".join(services) or None)
 
     def _select(self, parameters: ProcessRestartParameters) -> list[ProcessStatus]:
         """Return the processes to restart."""
@@ -217,16 +269,16 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
             plan = self._plans[_plan_key(parameters)]
             watch = await asyncio.to_thread(plan.start_watch)
             restart = _NamedRestart(watch, command_seen_at=time.monotonic())
-            command = plan.command
+            commands = plan.commands
         else:
             select = partial(self._select, parameters)
             restart = _Restart(await asyncio.to_thread(lambda: ProcessSnapshot.capture(select())), select)
-            unit = parameters.unit
-            command = self._plugin_command(parameters) if unit is None else systemd.restart_command([unit])
+            commands = await asyncio.to_thread(self._unnamed_commands, parameters)
         self._restarts[key, target] = restart
         # Only the program that restarts containers needs the variables of Python.
         environment = spawn.minimal_environment() if parameters.command else spawn.sandbox_environment()
-        restart.command = self._start_command(command, environment)
+        restart.command = self._start_command(commands.restart, environment)
+        restart.catch_up = commands.catch_up
         if isinstance(restart, _NamedRestart):
             return  # Even a command that fails may have stopped it, so the run has to watch it.
         exit_code = await self._wait_until(restart, lambda exit_code: exit_code == 0 or restart.count_exited() > 0)
@@ -272,6 +324,9 @@ class ProcessRestart(CatalogFault[ProcessRestartParameters]):
         restart = self._restarts.get((key, target))
         if restart is None or restart.command is None:
             return {"affected": 0}
+        if restart.catch_up is not None:
+            _reap_on_exit(self._start_command(restart.catch_up, spawn.minimal_environment()))
+            restart.catch_up = None
         await self._wait_until(restart, lambda _: restart.has_exited_fully())
         return _effect_of(restart)
 
@@ -300,7 +355,7 @@ def _effect_of(restart: _Restart | _NamedRestart) -> dict[str, int]:
 
 def _plan_key(parameters: ProcessRestartParameters) -> str:
     """Return the key of a restart's plan. The target does not suffice, since tasks may differ in the command."""
-    return repr((parameters.service, parameters.dependency, parameters.command))
+    return repr((parameters.service, parameters.dependency, parameters.command, parameters.also_restarts))
 
 
 def _reap_on_exit(process: spawn.Process) -> None:

@@ -1,5 +1,6 @@
 """The inventory of one node: its services, their addresses, and the connections that they opened."""
 
+import re
 import zlib
 from enum import StrEnum
 from typing import Final
@@ -9,6 +10,8 @@ from raftchaos.common.schema.api_body import ApiObject, ApiResponse
 
 OWN_SERVICE: Final = "raftchaos"
 """The service to which the processes of raftchaos itself belong."""
+_HOST_AND_PORT: Final = re.compile(r"[\w.-]+:[0-9]+")
+"""A name that a fault would take for an address."""
 
 
 class ServiceKind(StrEnum):
@@ -76,6 +79,8 @@ class LocalService(ApiObject, frozen=True, kw_only=True):
     """The paths of some Unix sockets that it serves or is connected to. They are read only during a watch."""
     releases: tuple[str, ...] = ()
     """The digests of the programs or images that run. They are read only during a watch."""
+    bound_services: tuple[str, ...] | None = None
+    """The other services that systemd takes down with a restart of this one, or null unless a watch has asked it."""
 
     def has_name(self, name: str) -> bool:
         """Return whether a name is that of the service, or one of its aliases."""
@@ -210,6 +215,15 @@ class NodeInventory(ApiResponse, frozen=True, kw_only=True):
     def may_omit(self, name: str) -> bool:
         """Return whether a service with this name or alias may have been left out."""
         return self.omitted_names is None or name_checksum(name) in self.omitted_names
+
+
+def service_of_unit(full_name: str) -> str:
+    """Return the service of a systemd unit, such as `shop` for shop@8080.service. Other types keep their suffix."""
+    unit = full_name.removesuffix(".service")
+    template, _, instance = unit.partition("@")
+    # shop@1 and shop@2 are copies of one service, while gunicorn@shop and gunicorn@billing are different services.
+    name = template if instance.isdigit() else unit
+    return f"{name}.service" if _HOST_AND_PORT.fullmatch(name) else name
 
 
 def name_checksum(name: str) -> int:

@@ -35,6 +35,8 @@ class MappedService(ApiObject, frozen=True, kw_only=True):
     instances: tuple[ServiceInstance, ...]
     release: str | None = None
     """A short digest of the program or image that runs, or null if that is unknown. A restart does not change it."""
+    bound_services: tuple[str, ...] | None = None
+    """The other services that systemd takes down with a restart of this one, or null if that is unknown."""
 
     @property
     def nodes(self) -> tuple[str, ...]:

@@ -139,6 +139,11 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
         return self.restarted_dependency or self.restarted_service
 
     @property
+    def also_restarted(self) -> tuple[str, ...]:
+        """The other services that systemd restarts too, as far as they run on the fault's node."""
+        return self.common.also_restarts if self._restarts_by_name else ()
+
+    @property
     def _restarts_by_name(self) -> bool:
         return self.type in _RESTART_FAULTS
 
@@ -266,6 +271,11 @@ class ResolvedStep(Record, frozen=True):
     def restarted_services(self) -> frozenset[str]:
         """The services under test that the step restarts."""
         return frozenset(fault.restarted_service for fault in self.faults if fault.restarted_service)
+
+    @property
+    def also_restarted(self) -> frozenset[str]:
+        """The other services that systemd restarts too, as far as they run on a node of the step."""
+        return frozenset(name for fault in self.faults for name in fault.also_restarted)
 
     def as_written(self) -> ResolvedStep:
         """Return the step without its pods, and without the rule that follows from its `service`."""

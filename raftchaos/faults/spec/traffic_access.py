@@ -59,7 +59,7 @@ class TrafficAccess:
     restarted_dependency: str | None = None
     """The server that is restarted, which ends the connections of all its clients and may lose data."""
     restarted_service: str | None = None
-    """The service under test that is restarted."""
+    """The service under test that is restarted, and any that systemd restarts too, as messages name them."""
 
 
 def check_access(access: TrafficAccess, consents: Collection[str], *, allows_link_local: bool) -> None:

@@ -103,8 +103,10 @@ def _restart(plan: ServicePlan, dependency: Dependency) -> Event | None:
     """Return a restart on the dependency's own node, or in one of its pods. Without a peer, the service's node asks."""
     if Consent.RESTART_DEPENDENCY not in plan.consents or not dependency.can_be_restarted:
         return None
+    if plan.unconsented(dependency.bound_services):
+        return None
     fault_type = "process_restart"
-    parameters: Json = {"dependency": dependency.name}
+    parameters: Json = {"dependency": dependency.name, **_also_restarts(dependency.bound_services)}
     targets: Json = {"targetNodes": {"count": 1}}
     if dependency.restart_command:
         parameters["command"] = list(dependency.restart_command)
@@ -113,7 +115,14 @@ def _restart(plan: ServicePlan, dependency: Dependency) -> Event | None:
         namespace, _, _ = dependency.name.partition("/")
         targets = {"targetPods": {"namespace": namespace, "count": 1}}
     step = fault_step("restarts", fault_type, RESTART_SECONDS, parameters)
-    return Event("restarts", [step], [Consent.RESTART_DEPENDENCY], targets=targets)
+    consents = [Consent.RESTART_DEPENDENCY, *([Consent.RESTART_SERVICE] if dependency.bound_services else [])]
+    takes_service_down = plan.service.name in dependency.bound_services
+    situation = "restarts, and systemd restarts both" if takes_service_down else "restarts"
+    return Event(situation, [step], consents, targets=targets, interrupts_service=takes_service_down)
+
+
+def _also_restarts(bound_services: Sequence[str]) -> Json:
+    return {"alsoRestarts": list(bound_services)} if bound_services else {}
 
 
 def _failover(plan: ServicePlan, dependency: Dependency) -> Event | None:
@@ -160,7 +169,9 @@ def _start_during_outage(plan: ServicePlan, dependency: Dependency) -> Event | N
     """Return a restart of the service while the dependency refuses connections."""
     if Consent.RESTART_SERVICE not in plan.consents or not plan.can_start_under_fault:
         return None
-    restart: Json = {"service": plan.service.name}
+    if plan.unconsented(plan.service.bound_services):
+        return None
+    restart: Json = {"service": plan.service.name, **_also_restarts(plan.service.bound_services)}
     if plan.restart_command:
         restart["command"] = list(plan.restart_command)
     faults = [

@@ -96,7 +96,15 @@ def _seen_service(
         listens=service.listens,
         release=service.release or (None if earlier is None else earlier.release),
         links=_merge_links(() if earlier is None else earlier.links, links, day),
+        bound_services=_bound_services(service, earlier),
     )
+
+
+def _bound_services(service: MappedService, earlier: SeenService | None) -> tuple[str, ...]:
+    """Return the latest answer of systemd. Unlike a link, a relation between units cannot be missed by a watch."""
+    if service.bound_services is not None:
+        return tuple(filter(_can_be_listed, service.bound_services))
+    return earlier.bound_services if earlier is not None and service.kind is ServiceKind.UNIT else ()
 
 
 def _merge_links(earlier_links: Iterable[SeenLink], links: Sequence[ServiceLink], day: int) -> tuple[SeenLink, ...]:
@@ -208,6 +216,7 @@ class SeenSystem:
         self._by_host: dict[str, set[str]] = defaultdict(set)
         self._callers: dict[str, set[str]] = defaultdict(set)
         self._by_plain_name: dict[str, set[str]] = defaultdict(set)
+        self._bound_services = {name for service in services.values() for name in service.bound_services}
         for service in services.values():
             self._by_plain_name[sanitize_name(service.name)].add(service.name)
             for alias in service.aliases:
@@ -312,11 +321,16 @@ class SeenSystem:
 
     def knows(self, name: str) -> bool:
         """Return whether a name stands for anything that was seen."""
-        return any(each in self.services or each in self._callers for each in self.all_names(name))
+        seen_names = (self.services, self._callers, self._bound_services)
+        return any(each in names for each in self.all_names(name) for names in seen_names)
 
     def links_of(self, service: str) -> tuple[SeenLink, ...]:
         """Return the links that a service was seen to have."""
         return self.services[service].links if service in self.services else ()
+
+    def bound_to(self, service: str) -> tuple[str, ...]:
+        """Return the other services that systemd takes down with a restart of a service."""
+        return self.services[service].bound_services if service in self.services else ()
 
     def callers_of(self, dependency: str) -> set[str]:
         """Return the services that were seen to call a dependency."""

@@ -18,6 +18,8 @@ class LeftOut(StrEnum):
     RESTART_WITHOUT_CONSENT = "restartWithoutConsent"
     RESTART_OF_SYSTEM_PROGRAM = "restartOfSystemProgram"
     RESTART_WITHOUT_SUPERVISOR = "restartWithoutSupervisor"
+    RESTART_TAKES_DOWN_OTHERS = "restartTakesDownOthers"
+    """systemd would also restart a service that may not be restarted."""
     NEW_ADDRESS_WITHOUT_NAME = "newAddressWithoutName"
     DNS_WITHOUT_LOOKUP = "dnsWithoutLookup"
     DNS_BESIDE_OTHER_LINKS = "dnsBesideOtherLinks"
@@ -25,6 +27,7 @@ class LeftOut(StrEnum):
     START_WITHOUT_CONSENT = "startWithoutConsent"
     START_WITHOUT_SUPERVISOR = "startWithoutSupervisor"
     START_IN_CONTAINER = "startInContainer"
+    START_TAKES_DOWN_OTHERS = "startTakesDownOthers"
 
 
 def left_out_events(plan: ServicePlan, dependency: Dependency) -> set[LeftOut]:
@@ -40,11 +43,8 @@ def left_out_events(plan: ServicePlan, dependency: Dependency) -> set[LeftOut]:
         reasons.add(LeftOut.ERRORS_WITHOUT_CONSENT)
     if not dependency.has_lasting_connections:
         reasons.add(LeftOut.FAILOVER_WITHOUT_CONNECTIONS)
-    if not dependency.can_be_restarted:
-        is_system_program = dependency.is_system_program
-        reasons.add(LeftOut.RESTART_OF_SYSTEM_PROGRAM if is_system_program else LeftOut.RESTART_WITHOUT_SUPERVISOR)
-    elif Consent.RESTART_DEPENDENCY not in plan.consents:
-        reasons.add(LeftOut.RESTART_WITHOUT_CONSENT)
+    if restart_reason := _why_no_restart(plan, dependency):
+        reasons.add(restart_reason)
     if dependency.host_name is None:
         reasons.add(LeftOut.NEW_ADDRESS_WITHOUT_NAME)
     if not plan.covers_all_links:
@@ -56,9 +56,19 @@ def left_out_events(plan: ServicePlan, dependency: Dependency) -> set[LeftOut]:
     return reasons
 
 
+def _why_no_restart(plan: ServicePlan, dependency: Dependency) -> LeftOut | None:
+    if not dependency.can_be_restarted:
+        return LeftOut.RESTART_OF_SYSTEM_PROGRAM if dependency.is_system_program else LeftOut.RESTART_WITHOUT_SUPERVISOR
+    if Consent.RESTART_DEPENDENCY not in plan.consents:
+        return LeftOut.RESTART_WITHOUT_CONSENT
+    return LeftOut.RESTART_TAKES_DOWN_OTHERS if plan.unconsented(dependency.bound_services) else None
+
+
 def _why_no_start_during_outage(plan: ServicePlan) -> LeftOut | None:
     if not plan.can_restart_service:
         return LeftOut.START_WITHOUT_SUPERVISOR
     if not plan.can_start_under_fault:
         return LeftOut.START_IN_CONTAINER
-    return None if Consent.RESTART_SERVICE in plan.consents else LeftOut.START_WITHOUT_CONSENT
+    if Consent.RESTART_SERVICE not in plan.consents:
+        return LeftOut.START_WITHOUT_CONSENT
+    return LeftOut.START_TAKES_DOWN_OTHERS if plan.unconsented(plan.service.bound_services) else None

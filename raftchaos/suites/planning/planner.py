@@ -46,6 +46,7 @@ def plan_service(
     tested = [dependency for dependency in listed if not exclusions.excludes_link(name, dependency)]
     application = _decode(settings.application)
     audit = _decode(settings.audit)
+    bound_services = {bound for each in (name, *tested) for bound in system.bound_to(each)}
     return ServicePlan(
         service=service,
         dependencies=[
@@ -63,6 +64,7 @@ def plan_service(
         other_dependencies=frozenset({*links, *listed}.difference(tested)),
         restart_command=_restart_command(settings, name),
         namespace=suite.namespace,
+        restartable_others=frozenset(filter(exclusions.may_restart, bound_services - {name})),
     )
 
 
@@ -121,6 +123,7 @@ def _dependency(link: SeenLink, settings: ServiceSettings, system: SeenSystem) -
         is_looked_up=link.host_name is not None,
         list_index=settings.dependencies.index(name),
         is_system_program=server is not None and is_system_program(server),
+        bound_services=system.bound_to(name),
     )
 
 

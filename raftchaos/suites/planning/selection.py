@@ -2,14 +2,18 @@
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator
+from functools import cached_property
 from typing import NamedTuple
 
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.suite_plan import CellEvent, CellSelector, SuitePlan, event_of
+from raftchaos.faults.catalog import process_restart
 from raftchaos.faults.parameters.common_parameters import is_address
 from raftchaos.faults.parameters.network_parameters import NetworkParameters
+from raftchaos.faults.results.inventory import service_of_unit
 from raftchaos.faults.spec.registry import traits_of
 from raftchaos.faults.spec.resolved import ResolvedFault
+from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.suites.planning.discovery_memory import SeenSystem, host_of
 
 
@@ -54,6 +58,7 @@ class Exclusions:
 
     def __init__(self, plan: SuitePlan, system: SeenSystem) -> None:
         system = system.as_named_by(plan)
+        self._plan = plan
         self._system = system
         self._never = {full_name for name in plan.never for full_name in system.all_names(name)}
         self._skipped = Selectors(plan.skip, system)
@@ -68,6 +73,22 @@ class Exclusions:
     def excludes_service(self, service: str) -> bool:
         """Return whether a service gets no cell at all."""
         return self.is_protected(service) or self._skipped.selects(service)
+
+    def may_restart(self, service: str) -> bool:
+        """Return whether the suite lists a service with the consent `restartService`, and does not exclude it."""
+        return service in self._consenting and not self.excludes_service(service)
+
+    @cached_property
+    def _consenting(self) -> set[str]:
+        return {
+            self._system.full_name(settings.name)
+            for settings in self._plan.services or ()
+            if Consent.RESTART_SERVICE in (*self._plan.allow, *settings.allow)
+        }
+
+    def restart_harms_protected(self, service: str) -> bool:
+        """Return whether a service that goes down is protected, or has a protected caller."""
+        return self.is_protected(service) or self._has_protected_caller(service)
 
     def excludes_link(self, service: str, dependency: str) -> bool:
         """Return whether a link gets no cell at all."""
@@ -86,9 +107,9 @@ class Exclusions:
             return True
         match event:
             case CellEvent.RESTART:
-                return self._has_protected_caller(dependency or service)
+                return self._restart_reaches_protected(dependency or service)
             case CellEvent.START_DURING_OUTAGE:
-                return self._has_protected_caller(service)
+                return self._restart_reaches_protected(service)
             case CellEvent.DNS_FAILS:
                 return self._calls_protected(service)
             case CellEvent.ONE_INSTANCE:
@@ -118,8 +139,12 @@ class Exclusions:
         """Return whether a fault breaks the connections of something protected that it does not name."""
         full_name = self._system.full_name
         common = fault.common
+        if any(self.restart_harms_protected(full_name(name)) for name in fault.also_restarted):
+            return True
         if fault.restarted_name is not None:
-            return self._has_protected_caller(full_name(fault.restarted_name))
+            return self._restart_reaches_protected(full_name(fault.restarted_name))
+        if (unit_service := _service_of_restarted_unit(fault)) is not None:
+            return self.is_protected(unit_service) or self._restart_reaches_protected(unit_service)
         if common.service is None:  # The fault affects every caller.
             return common.dependency is not None and self._has_protected_caller(full_name(common.dependency))
         service, dependency = self._system.full_link(common.service, common.called)
@@ -138,11 +163,21 @@ class Exclusions:
         addresses = {address for link in links if link.dependency == dependency for address in link.addresses}
         return any(not addresses.isdisjoint(link.addresses) and self.is_protected(link.dependency) for link in links)
 
+    def _restart_reaches_protected(self, service: str) -> bool:
+        """Return whether a restart cuts off a protected caller, or takes down something protected through systemd."""
+        bound_services = self._system.bound_to(service)
+        return self._has_protected_caller(service) or any(map(self.restart_harms_protected, bound_services))
+
     def _has_protected_caller(self, service: str) -> bool:
         return bool(self._never) and any(map(self.is_protected, self._system.callers_of(service)))
 
     def _calls_protected(self, service: str) -> bool:
         return bool(self._never) and any(self.is_protected(link.dependency) for link in self._system.links_of(service))
+
+
+def _service_of_restarted_unit(fault: ResolvedFault) -> str | None:
+    unit = fault.parameters.get("unit") if fault.type == process_restart.FAULT.type else None
+    return None if unit is None else service_of_unit(unit)
 
 
 def _selects_packets(fault: ResolvedFault) -> bool:

@@ -66,6 +66,8 @@ class Dependency(NamedTuple):
     """Its place among the `dependencies` in the service's settings."""
     is_system_program: bool = False
     """Whether it belongs to the platform. A restart of Docker, for one, would take down every container."""
+    bound_services: tuple[str, ...] = ()
+    """The services that systemd takes down with its restart."""
 
     @property
     def can_be_restarted(self) -> bool:
@@ -112,6 +114,8 @@ class ServicePlan(NamedTuple):
     """The command from the peer's plug-in folder that restarts the service, if the user has given one."""
     namespace: str = ""
     """The `metadata.namespace` of the experiments, if they have one."""
+    restartable_others: frozenset[str] = frozenset()
+    """Those of the other services that are bound to it or to a dependency, and that the suite may restart."""
 
     @property
     def has_application(self) -> bool:
@@ -146,6 +150,11 @@ class ServicePlan(NamedTuple):
         """Return whether a link will be idle during the experiments. An audit gives work to a service without any."""
         may_wait_for_jobs = not self.service.listens or all(other.is_idle for other in self.dependencies)
         return dependency.is_idle and not (self.audit_load is not None and may_wait_for_jobs)
+
+    def unconsented(self, bound_services: Sequence[str]) -> list[str]:
+        """Return those of the services that go down with a restart which may not be restarted."""
+        own = {self.service.name} if Consent.RESTART_SERVICE in self.consents else set()
+        return [name for name in bound_services if name not in own and name not in self.restartable_others]
 
     def missing_consents(self, dependency: Dependency) -> list[Consent]:
         """Return the consents that a dependency's errors may need, and that the user has not given."""

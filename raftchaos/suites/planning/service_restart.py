@@ -4,7 +4,7 @@ It has no baseline, because the service is known to be unhealthy. Its step lasts
 that listen as the old ones did, and then its pages must work. The next cell's own baseline looks for anything else.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
 from msgspec.structs import replace
@@ -30,6 +30,7 @@ def restart_experiment(
     pods: Sequence[str] = (),
     others: Iterable[ResolvedOrchestration] = (),
     command: Sequence[str] = (),
+    also_restarts: Collection[str] = (),
 ) -> ResolvedOrchestration:
     """Return the experiment that restarts the service of a cell. Its exit code is 0 if the service is back.
 
@@ -41,6 +42,7 @@ def restart_experiment(
         pods: The names of the service's pods that it has targeted. Without them, one pod is chosen as it did.
         others: The other experiments of the suite. They may show that the service runs in pods, or name its command.
         command: The command that restarts the service, if its settings have one.
+        also_restarts: The other services that may go down with it. A node refuses the restart if any more would.
     """
     assert broken.cell is not None
     service = broken.cell.service
@@ -58,6 +60,7 @@ def restart_experiment(
             parameters["command"] = list(command)
         own_restart = ResolvedFault(process_restart.FAULT.type, parameters, one_shot=True)
         source, fault = _find_restart(related, service) or (broken, own_restart)
+        fault = _with_also_restarts(fault, also_restarts)
         pod_rules = ()
         targets = TargetRule(tuple(nodes)) if nodes else broken.targets
     step = ResolvedStep("restarts", fault.type, (fault,), float(RESTART_SECONDS), pod_rules=pod_rules)
@@ -81,6 +84,14 @@ def restart_experiment(
         consents=(Consent.RESTART_SERVICE.value,),
         secrets=broken.secrets,
     )
+
+
+def _with_also_restarts(fault: ResolvedFault, services: Collection[str]) -> ResolvedFault:
+    """Return a restart that lists only these services. Its own list may come from an experiment that is excluded."""
+    parameters = {key: value for key, value in fault.parameters.items() if key != "alsoRestarts"}
+    if services and fault.type == process_restart.FAULT.type:
+        parameters["alsoRestarts"] = sorted(services)
+    return replace(fault, parameters=parameters)
 
 
 def _find_restart(

@@ -61,7 +61,11 @@ class SuiteCell(NamedTuple):
     @property
     def consents(self) -> frozenset[str]:
         """The consents that its experiment may use."""
-        return frozenset(self.source.plan.consents if isinstance(self.source, PlannedSource) else self.source.consents)
+        if not isinstance(self.source, PlannedSource):
+            return frozenset(self.source.consents)
+        # The consent to restart a service that is bound to a dependency comes from that service's own settings.
+        plan, experiment = self.source
+        return frozenset([*plan.consents, *experiment.document["spec"].get("safety", {}).get("allow", ())])
 
 
 def suite_cells(suite: ResolvedSuite, seen: SeenServices, environments: Mapping[str, str]) -> list[SuiteCell]:

@@ -35,12 +35,14 @@ const LEFT_OUT_REASONS = {
   restartWithoutConsent: "no restart unless you opt in",
   restartOfSystemProgram: "no restart of a system program",
   restartWithoutSupervisor: "no restart, because no supervisor is known",
+  restartTakesDownOthers: "no restart, because systemd would also restart a service that has not opted in",
   newAddressWithoutName: "no new address, because no lookup of a name was seen",
   dnsWithoutLookup: "no DNS failure, because no lookup of a name was seen",
   dnsBesideOtherLinks: "no DNS failure, because it would also reach other links",
   startWithoutConsent: "no start during an outage unless you opt in to restarting services",
   startWithoutSupervisor: "no start during an outage, because no supervisor is known",
   startInContainer: "no start during an outage for a container",
+  startTakesDownOthers: "no start during an outage, because systemd would also restart a service that has not opted in",
 };
 const WATCH_LIMITS = { type: "integer", minimum: 1, maximum: 60 };
 const DEFAULT_WATCH_SECONDS = 5;

@@ -264,7 +264,7 @@ class ServiceSeries(ProbeSeries):
             if last_run.survival is Survival.SURVIVED:
                 limit_ms = MAX_INT64  # The run may drain beyond the limit, and what fails then is due to its end.
             expectations = expectations._replace(until_recovered_ms=limit_ms)
-        return _fault_periods(task, runs, self.probe.watched_service), expectations
+        return _fault_periods(task, runs, self.probe.watched_service, node), expectations
 
 
 def _began_ms(run: Run) -> int:
@@ -272,7 +272,7 @@ def _began_ms(run: Run) -> int:
     return run.active_ms or (run.granted_ms if run.reason in run_reasons.LATE and not run.id.is_redirect else 0)
 
 
-def _fault_periods(task: Task, all_runs: Sequence[Run], service: str | None) -> list[FaultPeriod]:
+def _fault_periods(task: Task, all_runs: Sequence[Run], service: str | None, node: str) -> list[FaultPeriod]:
     """Return the period of each step, each late attempt and each switch, given the runs that may have acted."""
     late_runs = [run for run in all_runs if run.reason in run_reasons.LATE and not run.id.is_redirect]
     runs = [run for run in all_runs if run.active_ms and run not in late_runs]
@@ -293,13 +293,14 @@ def _fault_periods(task: Task, all_runs: Sequence[Run], service: str | None) -> 
         )
         start_ms = min(run.active_ms for run in step_runs)
         lead_ms = max(0, start_ms - min(run.granted_ms for run in step_runs) - _USUAL_ACTIVATION_MS)
+        is_taken_down = service in step.also_restarted and any(run.node == node for run in step_runs)
         period = FaultPeriod(
             step=step.name,
             start_ms=start_ms,
             end_ms=max(ends_ms),
             kind=_period_kind(step),
             lead_ms=lead_ms,
-            restarts_service=service in step.restarted_services,
+            restarts_service=service in step.restarted_services or is_taken_down,
             breaks_lookups=any(traits_of(fault.type).breaks_lookups for fault in step.faults),
             spares_new_connections=all(traits_of(fault.type).counts_open_connections for fault in step.faults),
         )

@@ -344,6 +344,24 @@ def test_a_breach_does_not_end_the_wait_for_a_restarted_dependency() -> None:
     assert driver.finish("t").verdict == "failed"
 
 
+class RestartingDriver(ObservedDriver):
+    """A driver whose node can restart services."""
+
+    def begin(self, task: str, *steps: ResolvedStep, **changes: Any) -> None:
+        self.nodes["n1"].incarnation += 1
+        self.must(self.registration("n1", capabilities=[*CAPABILITIES, "process_restart"]))
+        super().begin(task, *steps, **changes)
+
+
+@pytest.mark.parametrize(("also_restarted", "verdict"), [("shop", "passed"), ("mailer", "failed")])
+def test_an_exit_is_no_crash_if_systemd_restarts_the_service_with_its_dependency(
+    also_restarted: str, verdict: str
+) -> None:
+    parameters = {"dependency": "redis", "alsoRestarts": [also_restarted]}
+    restart = step("restarts", 5, faults=(ResolvedFault("process_restart", parameters, one_shot=True),))
+    assert RestartingDriver(behaves(SHOP, CRASHING, SHOP), restart).finish("t").verdict == verdict
+
+
 def test_a_failure_stands_although_the_fault_reports_no_effect() -> None:
     driver = ObservedDriver(behaves(SHOP, CRASHING, SHOP))
     driver.nodes["n1"].affected = 0
