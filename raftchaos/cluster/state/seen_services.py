@@ -24,6 +24,7 @@ class SeenLink(Record, frozen=True, omit_defaults=True):
     seen_day: Count
     """The latest day on which they were seen, counted from 1970. A finer time would change with every watch."""
     protocol: str | None = None
+    is_protocol_guessed: bool = False
     speaks_http: bool = False
     server_nodes: tuple[str, ...] = ()
     has_lasting_connections: bool = False

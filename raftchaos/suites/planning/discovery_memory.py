@@ -148,6 +148,7 @@ def _seen_link(name: str, links: Sequence[ServiceLink], day: int) -> SeenLink:
         node=min(main_link.nodes),
         seen_day=day,
         protocol=main_link.protocol,
+        is_protocol_guessed=main_link.is_protocol_guessed,
         # A redirect covers all ports of a dependency.
         speaks_http=all(link.protocol == "http" for link in links),
         server_nodes=main_link.dependency_nodes,
@@ -161,11 +162,13 @@ def _seen_link(name: str, links: Sequence[ServiceLink], day: int) -> SeenLink:
 def _merge_link(earlier: SeenLink | None, link: SeenLink) -> SeenLink:
     if earlier is None:
         return link
-    protocol_source = earlier if link.protocol is None else link
+    was_observed = earlier.protocol is not None and not earlier.is_protocol_guessed
+    protocol_source = earlier if link.protocol is None or (link.is_protocol_guessed and was_observed) else link
     addresses = [*link.addresses, *(address for address in earlier.addresses if address not in link.addresses)]
     return replace(
         link,
         protocol=protocol_source.protocol,
+        is_protocol_guessed=protocol_source.is_protocol_guessed,
         speaks_http=protocol_source.speaks_http,
         has_lasting_connections=link.has_lasting_connections or earlier.has_lasting_connections,
         is_idle=link.is_idle and earlier.is_idle,

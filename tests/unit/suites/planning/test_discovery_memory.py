@@ -9,6 +9,7 @@ from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.records.record import pack
 from raftchaos.faults.results.service_map import ServiceLink, ServiceMap
 from raftchaos.suites.planning.discovery_memory import DAY_MS, SeenSystem, memory_commands, remember
+from tests.support.core.suite_cluster import system_of
 from tests.support.service_maps import NOW_MS, map_of_links, seen_service, service_link
 
 NAME = "db.example:5432"
@@ -87,3 +88,9 @@ def test_the_address_to_which_a_fault_has_moved_a_dependency_is_no_new_link(name
     assert [link.dependency for link in after(usual, moved)["shop"].links] == ["db"]
     # Some networks use these addresses themselves.
     assert [link.dependency for link in after(moved)["shop"].links] == [name]
+
+
+def test_a_guess_does_not_replace_a_protocol_that_was_observed():
+    observed = remember({}, system_of({"shop": ["queue"]}, protocol="amqp-1.0"), 0)
+    quiet_watch = system_of({"shop": ["queue"]}, protocol="amqp", is_protocol_guessed=True)
+    assert remember(observed, quiet_watch, 0)["shop"].links[0].protocol == "amqp-1.0"
