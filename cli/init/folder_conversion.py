@@ -108,7 +108,7 @@ def _needless_companions(earlier: EarlierFolder, remaining: dict[Path, bytes]) -
     if not (generated.services or generated.emptied_folders):
         return []
     folders = {earlier.path, *generated.emptied_folders, *(service.folder for service in generated.services)}
-    needless = []
+    needless: list[Path] = []
     for folder in sorted(folders):
         needless += needless_companions(folder, remaining)
         stored = options_file(folder)

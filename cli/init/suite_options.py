@@ -143,7 +143,7 @@ def apply_service_options(spec: Json, entry: str, options: Options, watch: Watch
     system = watch.system
     name = system.full_name(entry)
     fields = section(section(spec, "services"), entry)
-    listed = {system.dependency_name(name, each): each for each in as_list(fields.get("dependencies"))}
+    listed: dict[str, str] = {system.dependency_name(name, each): each for each in as_list(fields.get("dependencies"))}
     seen = current_links(system.services[name], system, watch.time_ms) if name in system.services else []
     check_dependency_names(name, options, {*listed, *(link.dependency for link in seen)}, system)
 

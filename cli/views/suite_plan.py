@@ -160,7 +160,7 @@ def _shorten(names: Sequence[str], max_names: int) -> str:
 def _services_table(cells: Sequence[PlannedCell]) -> TableContent:
     cells_by_service: dict[str | None, list[PlannedCell]] = defaultdict(list)
     for cell in cells:
-        cells_by_service[cell.position and cell.position.service].append(cell)
+        cells_by_service[None if cell.position is None else cell.position.service].append(cell)
     rows = table("service", "dependencies", "cells", "time", right=["cells", "time"], no_wrap=["service", "time"])
     for service, own_cells in cells_by_service.items():
         dependencies = dict.fromkeys(cell.position.dependency or _INSTANCE for cell in own_cells if cell.position)

@@ -58,7 +58,7 @@ class ResolvedSuite(Record, frozen=True, omit_defaults=True):
     @property
     def has_impersonation(self) -> bool:
         """Whether the suite runs on behalf of a Kubernetes user."""
-        return any(each.impersonation is not None for each in (self, *self.experiments))
+        return self.impersonation is not None or any(each.impersonation is not None for each in self.experiments)
 
     @property
     def secret_values(self) -> list[str]:

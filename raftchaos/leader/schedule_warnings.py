@@ -26,7 +26,7 @@ from raftchaos.analytics.results.views import (
     UncheckedCause,
     UncheckedNode,
 )
-from raftchaos.cluster.state.execution import ExecutionState
+from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.targeting import select_nodes
 from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.common.schema.fault_type import ALL_STORAGE
@@ -63,7 +63,7 @@ class ClusterWarnings(Protocol):
         """The objectives that could be beyond their limit without a warning."""
 
 
-def obstacle_for(answers: ClusterWarnings, state: ExecutionState, experiment: ResolvedOrchestration) -> Obstacle | None:
+def obstacle_for(answers: ClusterWarnings, state: ClusterState, experiment: ResolvedOrchestration) -> Obstacle | None:
     """Return the worst breach that an experiment could make worse, or else an unknown state that may hide one.
 
     A node that has been declared failed is no obstacle, since it gets no fault.
@@ -81,7 +81,7 @@ def obstacle_for(answers: ClusterWarnings, state: ExecutionState, experiment: Re
 class _Reach:
     """What the faults of an experiment can make worse, and where."""
 
-    def __init__(self, state: ExecutionState, experiment: ResolvedOrchestration) -> None:
+    def __init__(self, state: ClusterState, experiment: ResolvedOrchestration) -> None:
         self._state = state
         self._nodes = select_nodes(state.nodes, experiment).names
         self._resources = frozenset(_strained_resources(experiment))
@@ -164,7 +164,7 @@ def _labels_of(selector: str) -> dict[str, str]:
     return {label: value for label, operator, value in matchers if operator == "="}
 
 
-def should_wait(obstacle: Obstacle, schedule: Schedule, state: ExecutionState, now_ms: int) -> bool:
+def should_wait(obstacle: Obstacle, schedule: Schedule, state: ClusterState, now_ms: int) -> bool:
     """Return whether to wait for further reports before the firing is skipped.
 
     That is worthwhile if a state is unknown, if a warning is out of date, or if the schedule's previous task has

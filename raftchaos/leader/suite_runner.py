@@ -181,7 +181,9 @@ class SuiteRunner:
         if not needs_service_map(suite):
             return Comparison()
         service_map = await self._watch()
-        return service_map and compare_with_system(self._peer.state, service_map, suite, self._now_ms())
+        if service_map is None:
+            return None
+        return compare_with_system(self._peer.state, service_map, suite, self._now_ms())
 
     async def _begin(self, run: SuiteRun) -> commands.BeginSuiteRun:
         assert run.suite is not None

@@ -60,7 +60,7 @@ def to_suite_document(manifest: Mapping[str, Any], policy: OperatorPolicy) -> Js
         case {"experiments": [*members]} as spec:
             document["spec"] = {**spec, "experiments": [_as_resource(member, namespace, policy) for member in members]}
     match document["spec"]:
-        case {"services": {**services}} as spec:
+        case {"services": dict(services)} as spec:
             document["spec"] = {**spec, "services": _with_namespace(services, namespace)}
     return document
 

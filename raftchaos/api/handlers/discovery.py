@@ -40,7 +40,7 @@ async def watch_and_remember(context: Context, seconds: int) -> ServiceMap:
     await await_write(context, context.services.read_barrier())
     commands = memory_commands(context.services.state.seen_services, watched, context.now_ms())
     # A command without a caller is not audited. These record no decision of anybody.
-    for command in await compute_view(list, commands):
+    for command in await compute_view(lambda: list(commands)):
         with CALLER.set(None):
             await await_write(context, context.services.execute(command))
     return watched

@@ -21,7 +21,7 @@ def confine(experiment: ResolvedOrchestration) -> ResolvedOrchestration:
     Raises:
         Refused: The experiment targets nodes or a namespace for which the user's rights have not been checked.
     """
-    confinement = experiment.impersonation and experiment.impersonation.confinement
+    confinement = None if experiment.impersonation is None else experiment.impersonation.confinement
     if confinement is None:
         return experiment
     if "" not in confinement.namespaces:

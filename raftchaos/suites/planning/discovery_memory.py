@@ -119,10 +119,10 @@ def _merge_links(earlier_links: Iterable[SeenLink], links: Sequence[ServiceLink]
             links_by_name[name].append(link)
     for name, same_links in links_by_name.items():
         known[name] = _merge_link(known.get(name), _seen_link(name, same_links, day))
-    for link in list(known.values()):
-        for address in _other_addresses(link):
-            if (unnamed := known.pop(address, None)) is not None and link.dependency in known:
-                known[link.dependency] = _merge_link(unnamed, known[link.dependency])
+    for named in list(known.values()):
+        for address in _other_addresses(named):
+            if (unnamed := known.pop(address, None)) is not None and named.dependency in known:
+                known[named.dependency] = _merge_link(unnamed, known[named.dependency])
     latest = sorted(known.values(), key=lambda link: (-link.seen_day, link.dependency))[:MAX_SERVICE_DEPENDENCIES]
     return tuple(sorted(latest, key=lambda link: link.dependency))
 

@@ -7,7 +7,7 @@ service.
 import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 
 from msgspec.structs import replace
 
@@ -179,8 +179,9 @@ def read_experiment(file: Path) -> tuple[Json, CellPosition | None]:
     """Return the first document of a file as it is written, and its cell. The document is empty if it is broken."""
     documents = read_yaml(file.read_text(encoding="utf-8-sig", errors="replace"), str(file), Problems())
     try:
-        match documents[0].as_typed(lambda path: path[:1] == ("metadata",)) if documents else None:
-            case {"metadata": {"annotations": dict(annotations)}, "spec": dict()} as document:
+        document: Any = documents[0].as_typed(lambda path: path[:1] == ("metadata",)) if documents else {}
+        match document:
+            case {"metadata": {"annotations": dict(annotations)}, "spec": dict()}:
                 return dict(document), CellPosition.from_annotations(annotations)
     except UsageError:
         pass

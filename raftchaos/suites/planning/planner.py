@@ -6,6 +6,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from raftchaos.client.messages.cluster import NodeView
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.seen_services import SeenLink, SeenService
 from raftchaos.experiments.spec.suite import split_command
@@ -18,7 +19,7 @@ from raftchaos.suites.planning.service_plan import STEP_SECONDS, Dependency, Ser
 from raftchaos.suites.planning.system_programs import is_system_program
 
 
-def environments_of(nodes: Iterable[Node]) -> dict[str, str]:
+def environments_of(nodes: Iterable[Node | NodeView]) -> dict[str, str]:
     """Return the environment of each node that is restricted to one."""
     return {node.name: node.environment for node in nodes if node.environment}
 

@@ -81,13 +81,14 @@ def _with_planned_entries(state: ClusterState, run: SuiteRun) -> SuiteRun:
     # A save may have changed an acceptance after the attempt, and the run's outcome has followed that.
     for name, cell in cells_of_suite(state, _suite_with_plan(state, run.name, run.plan)).items():
         if name in stored:
-            entries.append(_with_acceptance(stored.pop(name), cell.definition and cell.definition.acceptance))
+            entries.append(_with_acceptance(stored.pop(name), cell.definition.acceptance if cell.definition else None))
         elif _place(entry := _current_entry(cell, None, histories)) not in taken_places:
             entries.append(entry)
     system = SeenSystem(state.seen_services).as_named_by(run.plan)
     accepted = Selectors(run.plan.accepted, system)
     others = (
-        _with_acceptance(each, each.cell and acceptance_of(each.cell, accepted, system)) for each in stored.values()
+        _with_acceptance(each, acceptance_of(each.cell, accepted, system) if each.cell else None)
+        for each in stored.values()
     )
     return replace(run, entries=(*entries, *others))
 
