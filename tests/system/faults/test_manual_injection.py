@@ -161,7 +161,10 @@ def test_a_task_that_one_node_cannot_run_is_refused_entirely(stage: TwoPeers) ->
         "apiVersion": "raftchaos.io/v1",
         "kind": "ChaosOrchestration",
         "metadata": {"name": "half"},
-        "spec": {"steps": [{**step, "scenario": "custom", "parameters": {"plugin": "maintenance-page"}}]},
+        "spec": {
+            "targetNodes": {"percent": 100},
+            "steps": [{**step, "scenario": "custom", "parameters": {"plugin": "maintenance-page"}}],
+        },
     }
     with pytest.raises(ApiError, match="node-2: this node cannot inject the fault custom: ") as refused:
         stage.other.post("/api/v1/tasks", {"document": document}, timeout=30)
