@@ -19,7 +19,7 @@ def promtool() -> Callable[..., str]:
     require_programs("promtool")
 
     def run(*arguments: str) -> str:
-        process = subprocess.run(["promtool", *arguments], capture_output=True, text=True, timeout=60)
+        process = subprocess.run(["promtool", *arguments], capture_output=True, text=True, timeout=280)
         assert process.returncode == 0, process.stdout + process.stderr
         return process.stdout
 
@@ -49,7 +49,7 @@ def test_the_alertmanager_example_pages_for_critical_alerts() -> None:
 
 def _amtool(*arguments: str) -> str:
     command = ["amtool", *arguments, "--config.file", str(SHIPPED / "raftchaos-alertmanager.yml")]
-    return subprocess.run(command, capture_output=True, text=True, timeout=280, check=True).stdout.strip()
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=True).stdout.strip()
 
 
 def test_each_alert_fires_in_its_case_only(promtool: Callable[..., str]) -> None:
