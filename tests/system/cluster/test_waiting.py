@@ -30,6 +30,11 @@ def active_faults(peer: PeerProcess) -> list[dict[str, Any]]:
     return list(peer.get("/api/v1/faults/active")["faults"])
 
 
+def has_connected(pid: int) -> bool:
+    """Return whether a command has a socket besides the pair of its event loop, which precedes its signal handlers."""
+    return len(psutil.Process(pid).net_connections("all")) > 2
+
+
 def test_faults_are_off_when_the_command_returns(cluster: Cluster, shop: Shop, tmp_path: Path) -> None:
     (peer,) = shop.start(1).ports  # one peer, with one proxy
     for signal_number, code in ((signal.SIGINT, 130), (signal.SIGTERM, 143), (None, 4)):
@@ -54,7 +59,7 @@ def test_a_task_that_is_being_submitted_is_cancelled_too(cluster: Cluster, shop:
     cluster[peer].signal(signal.SIGSTOP)  # The peer must not respond.
     process = start_outage(tmp_path, cluster[peer].api)
     try:
-        wait_until(lambda: psutil.Process(process.pid).net_connections("all"), 30, "it asks")
+        wait_until(lambda: has_connected(process.pid), 30, "it asks")
         process.send_signal(signal.SIGTERM)
         cluster[peer].signal(signal.SIGCONT)
         _, stderr = process.communicate(timeout=60)
@@ -76,7 +81,7 @@ def test_without_wait_ctrl_c_cancels_a_task_whose_id_was_not_printed_yet(
     cluster[peer].signal(signal.SIGSTOP)  # The peer must not respond.
     with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as process:
         try:
-            wait_until(lambda: psutil.Process(process.pid).net_connections("all"), 30, "it asks")
+            wait_until(lambda: has_connected(process.pid), 30, "it asks")
             process.send_signal(signal.SIGINT)
         finally:
             cluster[peer].signal(signal.SIGCONT)
