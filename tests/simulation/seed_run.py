@@ -4,6 +4,7 @@ from dataclasses import dataclass, field
 
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.registry import NodeStatus
+from raftchaos.cluster.state.suite_runs import MAX_UNFINISHED_SUITE_RUNS
 from raftchaos.cluster.state_machine.commands import CancelTask, DrainNode, DropSchedule, DropSuite, ResumeTask
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.errors import RaftchaosError
@@ -25,8 +26,8 @@ RECOVERY_SECONDS = 90.0
 
 The longest tasks are planned for 18 s, and a task that no node can run is skipped step by step.
 """
-SUITE_RECOVERY_SECONDS = 240.0
-"""The same for suite runs, of which a few may be waiting, each with a pause before every repetition."""
+SUITE_RECOVERY_SECONDS = 30.0 * MAX_UNFINISHED_SUITE_RUNS
+"""The same for suite runs, of which that many may be waiting, each with a pause before every repetition."""
 LEADER_LIFETIME_SECONDS = (2.0, 7.0)
 POLL_INTERVAL_SECONDS = 0.2
 WORK_SECONDS = (2.0, 6.0)

@@ -178,7 +178,7 @@ async def test_findings_have_values_units_and_names(cluster: Cluster, browser: B
     await read(browser, ".health", "Not measured: requests with a response, error rate")
     groups = f"[...{dropdown('metric')}.children].map((group) => [group.label, [...group.children].map((o) => o.text)])"
     metrics = dict(await browser.value(groups))
-    assert list(metrics)[:4] == ["Host", "All traffic", "By proxy", "By endpoint"]
+    assert list(metrics)[:3] == ["Host", "All traffic", "By endpoint"], "no proxy has readings"
     assert "memory usage" in metrics["Host"]
     assert "p95 latency" in metrics["All traffic"]
     assert "error rate of GET /cart" in metrics["By endpoint"]
@@ -280,7 +280,8 @@ async def test_the_last_warning_stays_without_prometheus(
     cluster: Cluster, prometheus: PrometheusServer, browser: Browser
 ) -> None:
     await go_to(browser, "")
-    (node,) = await read(browser, ".warnings", r"(node-\d) Act soon: queue is")
+    await read(browser, ".warnings", "Act soon: queue is")
+    node = listed_objectives(cluster["node-1"])["queue"]["node"]
     await asyncio.to_thread(prometheus.stop)
     await asyncio.sleep(LOST_ACCESS_SECONDS)
     assert listed_objectives(cluster["node-1"])["queue"]["node"] == node

@@ -58,6 +58,7 @@ def test_a_table_is_resumed_compared_and_accepted(cluster: Cluster, shop: Shop, 
     folder = tmp_path / "chaos"
     write(folder, cell_document(shop, "a"))
     write(folder, cell_document(shop, "b"))
+    write(folder, cell_document(shop, "c"))
 
     with start_run(peer, str(folder)) as process:
         try:
@@ -68,9 +69,11 @@ def test_a_table_is_resumed_compared_and_accepted(cluster: Cluster, shop: Shop, 
             )
         finally:
             process.kill()
+    (first_run,) = peer.get("/api/v1/suite-runs")["runs"]
+    peer.post(f"/api/v1/suite-runs/{first_run['id']}/cancel", {"keepTask": True})
     cells = run(peer, str(folder), "--resume", exit_code=0)
     assert cells["b"]["task"] == running["task"]
-    assert len(peer.get("/api/v1/tasks")["tasks"]) == 2
+    assert len(peer.get("/api/v1/tasks")["tasks"]) == 3
     assert cells["b"]["earlier"] is None
     assert stored_cells(peer)["b"]["latest"]["outcome"] == cells["b"]["outcome"]
 
@@ -78,7 +81,7 @@ def test_a_table_is_resumed_compared_and_accepted(cluster: Cluster, shop: Shop, 
     write(folder, failing)
     write(folder, cell_document(shop, "a-gone", node="gone"))
     resumed = run(peer, str(folder), "--resume", exit_code=1)
-    assert resumed["a"]["task"] == cells["a"]["task"]
+    assert resumed["a"]["task"] != cells["a"]["task"], "a complete run is not resumed"
     assert resumed["a-gone"]["error"]
     assert (resumed["b"]["verdict"], resumed["b"]["earlier"]["verdict"]) == ("failed", "passed")
     failing_since_ms = stored_cells(peer)["b"]["failingSinceMs"]
