@@ -86,8 +86,8 @@ def outage(host: Host, dependency: str) -> Iterator[None]:
         host.run(f"raftchaos fault revert {task}")
 
 
-def run_cell(host: Host, event: str) -> dict[str, Any]:
-    host.attempt(f"raftchaos run chaos/experiments/*-{event}.yaml --wait --report report.json", timeout=400)
+def run_cell(host: Host, port: int, event: str) -> dict[str, Any]:
+    host.attempt(f"raftchaos run chaos/experiments/*-{port}-{event}.yaml --wait --report report.json", timeout=400)
     cell: dict[str, Any] = json.loads((host.folder / "report.json").read_text())["cell"]
     return cell
 
@@ -113,7 +113,7 @@ def test_the_experiments_of_init_reach_a_name_with_two_addresses(
     assert {address.host for address in link.addresses} == set(addresses)
     a.run(f"raftchaos init --service shop --url {URL} --outage-seconds 10 < /dev/null")
     for event in events:
-        cell = run_cell(a, event)
+        cell = run_cell(a, port, event)
         assert cell["verdict"] == "passed", (event, cell)
         assert event == "new-address" or cell["outcome"] == "degradedAndRecovered", (event, cell)
 
@@ -128,7 +128,7 @@ def test_a_name_that_only_the_user_knows_is_cut_off_at_all_its_addresses(a: Host
     address = link_of(a, "shop").dependency
     assert address in (f"{FIRST}:7008", f"{SECOND}:7008")
     a.run(f"raftchaos init --service shop --url {URL} --dns-name {address} cache.test < /dev/null")
-    cell = run_cell(a, "short-outage")
+    cell = run_cell(a, 7008, "short-outage")
     assert (cell["position"]["dependency"], cell["outcome"]) == ("cache.test:7008", "degradedAndRecovered"), cell
 
 
