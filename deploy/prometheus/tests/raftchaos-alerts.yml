@@ -554,6 +554,13 @@ tests:
     alert_rule_test:
       - {eval_time: 5m, alertname: RaftchaosCellBeganToFail, exp_alerts: []}
 
+  - name: a cell has been weaker for nine days
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_cell_weaker_since_timestamp_seconds{job="j", instance="a", experiment="old"}', values: "-777600x5"}
+    alert_rule_test:
+      - {eval_time: 4m, alertname: RaftchaosCellWeaker, exp_alerts: []}
+
   - name: a cell becomes weaker and recovers, and another became weaker nine days ago
     interval: 1m
     input_series:
@@ -632,6 +639,14 @@ tests:
       - {series: 'raftchaos_suite_overdue{job="j", instance="b", suite="weekly", cause="notStarted"}', values: "1x10"}
     alert_rule_test:
       - {eval_time: 8m, alertname: RaftchaosSuiteOverdue, exp_alerts: []}
+  - name: a run tests nothing, and another tests something a minute later
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_is_leader{job="j", instance="a"}', values: "1x5"}
+      - {series: 'raftchaos_suite_tested_nothing{job="j", instance="a", suite="weekly"}', values: "1 stale"}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: RaftchaosSuiteTestedNothing, exp_alerts: []}
+
   - name: a run tests nothing, and the next one tests something
     interval: 1m
     input_series:
@@ -703,6 +718,13 @@ tests:
             exp_annotations:
               summary: "Experiments that are applied to Kubernetes may wait: o has not succeeded for minutes."
               runbook_url: https://raftchaos.example/docs/guides/runbooks.md#raftchaosoperatoridle
+  - name: a refused suite is corrected within three minutes
+    interval: 1m
+    input_series:
+      - {series: 'raftchaos_operator_refused_suites{job="o", instance="a"}', values: "1x2 0x4"}
+    alert_rule_test:
+      - {eval_time: 6m, alertname: RaftchaosSuiteRefused, exp_alerts: []}
+
   - name: the author of a suite loses a right
     interval: 1m
     input_series:

@@ -177,6 +177,7 @@ async def test_findings_have_values_units_and_names(cluster: Cluster, browser: B
     await read(browser, ".health", r"(CPU|Memory|Disk|Inode) usage( of \S+)? [\d.]+ % ")
     await read(browser, ".health", "Not measured: requests with a response, error rate")
     groups = f"[...{dropdown('metric')}.children].map((group) => [group.label, [...group.children].map((o) => o.text)])"
+    await browser.until(f"{groups}[0][0] === 'Host'", 2 * TIMEOUT_SECONDS)  # A new peer has no readings of its host.
     metrics = dict(await browser.value(groups))
     assert list(metrics)[:3] == ["Host", "All traffic", "By endpoint"], "no proxy has readings"
     assert "memory usage" in metrics["Host"]
