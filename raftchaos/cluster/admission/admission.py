@@ -54,8 +54,8 @@ _DEPENDENCY_CALLS_BYTES = limits.MAX_NAME_LENGTH + limits.MAX_PROXY_NAME_LENGTH 
 _REACH_BYTES = 8 * limits.MAX_NAME_LENGTH
 """The size of the reason about a fault's reach, which holds at most six names."""
 _REQUEST_COUNTS_BYTES = 64
-_SERVICE_WAIT_BYTES: Final = 25
-"""The size of `Evaluation.service_wait_ms` with its key, and of the longer header that this field has brought."""
+_SERVICE_HABITS_BYTES: Final = 46
+"""The size of `Evaluation.service_wait_ms` and `connects_for_each_call`, and of the longer header that they need."""
 _SWITCH_BYTES = limits.MAX_SERVICE_REASON_BYTES + 32
 _SERVICE_NAMES_BYTES = limits.MAX_TASK_SERVICES * (limits.MAX_PROXY_NAME_LENGTH + 2)
 
@@ -192,7 +192,7 @@ def max_task_bytes(task: Task, nodes: dict[str, Node], *, is_before_0_6: bool = 
     evaluation_bytes = 3 * limits.MAX_SERVICE_REASON_BYTES
     if any(probe.watches_service for probe in orchestration.steady_state):
         evaluation_bytes += limits.MAX_SERVICE_REASON_BYTES + _REQUEST_COUNTS_BYTES
-        evaluation_bytes += 0 if is_before_0_6 else _SERVICE_WAIT_BYTES
+        evaluation_bytes += 0 if is_before_0_6 else _SERVICE_HABITS_BYTES
     evaluation_bytes += sum(len(probe.name.encode()) + _PROBE_RESULT_BYTES for probe in orchestration.steady_state)
     evaluation_bytes += len(orchestration.hooks) * len(HookAt) * _HOOK_RESULT_BYTES
     evaluation_bytes += sum(

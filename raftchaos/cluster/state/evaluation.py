@@ -75,5 +75,7 @@ class Evaluation(Record, frozen=True, omit_defaults=True):
     """The plain HTTP requests to all instances that the probe of that finding has watched."""
     service_wait_ms: Count | None = None
     """The longest time for which one of those requests has waited, or None if none was seen."""
+    connects_for_each_call: bool = False
+    """Whether the service kept opening and closing connections to the dependency before the faults, and kept none."""
     damage: TaskDamage = ()
     """What the services of those probes still lacked at the end. A finished task's summary leaves it out."""

@@ -143,5 +143,3 @@ class ServiceFinding(BaseReason, frozen=True):
     """Whether the service also uses the dependency outside of requests. Jobs may have been lost there unseen."""
     only_listens: bool = False
     """Whether the service only received from the dependency before the faults, as a subscriber does."""
-    connects_for_each_call: bool = False
-    """Whether the service kept opening and closing connections to the dependency before the faults, and kept none."""

@@ -264,7 +264,9 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
     if any(bracket.weakest_breaking == 0 for _, bracket in bisection_results):
         return Verdict.FAILED, Explanation.of(None, *breaking_points, evaluation.fault_summary)
 
-    if evidence_gap := missing_evidence(progress, evaluation.service_finding):
+    if evidence_gap := missing_evidence(
+        progress, evaluation.service_finding, connects_for_each_call=evaluation.connects_for_each_call
+    ):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, evidence_gap)
     if evaluation.inconclusive_reason:
         return Verdict.INCONCLUSIVE, Explanation.of(
@@ -408,7 +410,9 @@ def _unreached_event(
     return None
 
 
-def missing_evidence(progress: Progress, finding: ServiceFinding | None = None) -> MissingEvidence | TargetLost | None:
+def missing_evidence(
+    progress: Progress, finding: ServiceFinding | None = None, *, connects_for_each_call: bool = False
+) -> MissingEvidence | TargetLost | None:
     """Return the first reason why the faults did not really test the service, or None if they did.
 
     A task cannot pass if a step did not take place on some node, or if a fault had no effect, was too weak, missed a
@@ -438,7 +442,7 @@ def missing_evidence(progress: Progress, finding: ServiceFinding | None = None) 
         ):
             return StepCutShort(step_name, cut_reason)
         weak_fault = None if index in inapplicable else _first_weak_fault(progress.task, steps[index], runs)
-        if isinstance(weak_fault, NoOpenConnection) and not (finding and finding.connects_for_each_call):
+        if isinstance(weak_fault, NoOpenConnection) and not connects_for_each_call:
             return FaultMissedService(weak_fault.fault, weak_fault.step, "hasNoConnection")
         # A service that has reacted to the first fault by avoiding its dependency cannot meet the later ones.
         is_avoided = index > 0 and finding is not None and finding.cause is ServiceCause.DEPENDENCY_AVOIDED

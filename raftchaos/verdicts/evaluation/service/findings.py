@@ -52,6 +52,7 @@ def with_service_finding(
         damage=tuple(damage[:MAX_DAMAGED_INSTANCES]),
         service_requests=_count_requests(task, worst_series),
         service_wait_ms=_longest_wait_ms(task, worst_series),
+        connects_for_each_call=judgment.connects_for_each_call,
     )
     is_silent = finding.cause in _UNEXPLAINED_SILENCES or finding.result is ServiceResult.NOT_RECOVERED
     if is_silent and any(isinstance(defect, StoppedWork) for defect in judgment.damage):

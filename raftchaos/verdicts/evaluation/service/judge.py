@@ -107,6 +107,7 @@ class Judgment(NamedTuple):
     suspect: Suspect | None = None
     longest_wait_ms: int | None = None
     """The longest time for which one of the `requests` has waited."""
+    connects_for_each_call: bool = False
 
 
 def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expectations: Expectations) -> Judgment:
@@ -144,7 +145,6 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
             restarts=restarts,
             has_unchecked_work=has_unchecked_work,
             only_listens=baseline.work.only_listens,
-            connects_for_each_call=connects_for_each_call(baseline.seconds),
         )
 
     latest = _latest_fault(seconds, baseline, faults, expectations)
@@ -191,6 +191,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
         requests=requests,
         suspect=suspect,
         longest_wait_ms=answers.longest_wait_ms(exposed, baseline.routes),
+        connects_for_each_call=connects_for_each_call(baseline.seconds),
     )
 
 

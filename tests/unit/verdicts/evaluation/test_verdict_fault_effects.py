@@ -60,12 +60,16 @@ def test_a_refusal_excuses_nothing_else(
     assert evidence_gap(fault, effect, refusal_effect) == FaultAffectedNothing(fault.type, "gone")
 
 
-def gap_of_observed_service(fault: ResolvedFault, effect: dict[str, int], **habits: bool) -> object:
+def gap_of_observed_service(
+    fault: ResolvedFault, effect: dict[str, int], *, connects_for_each_call: bool = False, **habits: bool
+) -> object:
     """Return what is missing after a step with this fault, which a healthy service with these habits has survived."""
     task = Task("t", orchestration("parallel", step("one", faults=(fault,))), ("a",), 1, 1, 1)
     progress = Progress(task, [Run(RunId("t", 1, 0, "a", 1), RunStatus.SUCCEEDED, "a", effects=(effect,))])
     return missing_evidence(
-        progress, ServiceFinding("shop", ServiceResult.SURVIVED, ServiceCause.REQUESTS_WELL, **habits)
+        progress,
+        ServiceFinding("shop", ServiceResult.SURVIVED, ServiceCause.REQUESTS_WELL, **habits),
+        connects_for_each_call=connects_for_each_call,
     )
 
 

@@ -867,4 +867,4 @@ def test_a_real_run_gets_its_true_cause(path: Path) -> None:
 )
 def test_a_service_connects_for_each_call_only_if_that_was_seen(connections: dict[str, int], expected: bool) -> None:
     usual = activity(page(), link(**connections))
-    assert judge(Sample(usual, usual, usual)).finding.connects_for_each_call == expected
+    assert judge(Sample(usual, usual, usual)).connects_for_each_call == expected
