@@ -120,7 +120,7 @@ def test_an_active_fault_causes_no_warning_and_a_long_one_suspends_the_insights(
     assert {insight.status for insight in engine.generate_insights()} == {InsightStatus.OK}
     record_traffic(engine.analytics, 55, 65, lambda minute: broken)
     assert engine.generate_insights() == []
-    assert engine.insights.missing["error_ratio"] is NoInsightReason.NO_RECENT_READINGS
+    assert engine.insights.missing["error_ratio"] is NoInsightReason.FAULT_ACTIVE
 
 
 @pytest.mark.simulation
