@@ -1,4 +1,4 @@
-"""What `raftchaos init --all` reads of the suites that the cluster has saved."""
+"""The suites that the cluster has saved, as `raftchaos init --all` reads them."""
 
 from collections.abc import Mapping, Sequence
 

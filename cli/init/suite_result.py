@@ -77,7 +77,7 @@ _LEFT_OUT_EVENTS: Final[Mapping[str, str]] = {
 
 
 class Unlisted(NamedTuple):
-    """What runs, and was not added to a suite although that does not exclude it."""
+    """The running services and links that were not added to a suite, although it does not exclude them."""
 
     deleted: Sequence[SystemPart]
     """What only the saved suite has."""
@@ -88,7 +88,7 @@ class Unlisted(NamedTuple):
 
 
 class SuiteResult(NamedTuple):
-    """What `init --all` has done."""
+    """The result of `init --all`."""
 
     folder: Path
     file: Path

@@ -16,7 +16,7 @@ WATCH_HINT: Final = "send the service some requests meanwhile, or watch for long
 
 
 class Watch(NamedTuple):
-    """What the cluster knows of the running system."""
+    """The cluster's knowledge of the running system."""
 
     service_map: ServiceMap
     """What this watch has seen."""

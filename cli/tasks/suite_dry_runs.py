@@ -36,7 +36,7 @@ class RefusedCells(NamedTuple):
 
 
 class DryRuns(NamedTuple):
-    """What the dry runs of a suite's planned cells have shown."""
+    """The results of the dry runs of a suite's planned cells."""
 
     refused: Sequence[RefusedCells] = ()
     interruption: str | None = None

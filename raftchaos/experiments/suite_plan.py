@@ -85,7 +85,7 @@ class CheckSettings(Record, frozen=True, omit_defaults=True):
 
 
 class ServiceSettings(Record, frozen=True, omit_defaults=True):
-    """What a suite says about one service. `spec.suite.SuiteService` describes the fields."""
+    """A suite's settings for one service. `spec.suite.SuiteService` describes the fields."""
 
     name: ServiceName
     dependencies: Annotated[tuple[ServiceName, ...], Meta(max_length=MAX_SERVICE_DEPENDENCIES)] = ()

@@ -122,7 +122,7 @@ _ServiceNames = Annotated[tuple[_Text, ...], Meta(max_length=MAX_SERVICES_OF_TAS
 
 
 class ServiceHealth(Record, frozen=True, omit_defaults=True):
-    """What a finished task has shown about services. The names are those of `damage.short_name`."""
+    """The health of services after a finished task. The names are those of `damage.short_name`."""
 
     broken: _ServiceNames = ()
     seen_well: _ServiceNames = ()

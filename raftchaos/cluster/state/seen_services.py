@@ -1,4 +1,4 @@
-"""What discovery has seen of each service, over all of its watches. Suites plan their cells from it.
+"""The services that discovery has seen, over all of its watches. Suites plan their cells from it.
 
 One watch lasts seconds, and misses a rare call or lookup. `raftchaos.suites.planning.discovery_memory` adds each
 watch to what is known, and the state machine only stores the result.

@@ -40,7 +40,7 @@ _SERVER_LIST: Final = re.compile(r"(?:[\w.-]+=)?(?P<servers>[\w.-]+:\d+(?:,[\w.-
 
 
 class ServiceView(NamedTuple):
-    """What one service knows about names."""
+    """The sources of host names that one service has."""
 
     resolve: Callable[[str], Resolution | None]
     configured_hosts: Sequence[str]

@@ -40,7 +40,7 @@ UNIT_PROPERTIES: Final = (
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Unit:
-    """What systemd says about a unit."""
+    """The properties of a unit, as systemd reports them."""
 
     name: str
     """The full name, such as shop@8080.service, and never an alias."""

@@ -1,4 +1,4 @@
-"""What a finished task shows about its services: which it has left broken, and which are well."""
+"""The health of a finished task's services: which it has left broken, and which are well."""
 
 from collections.abc import Iterable
 

@@ -46,7 +46,7 @@ type _Place = tuple[str | None, str]
 
 
 class Conversion(NamedTuple):
-    """What a suite needs in place of a generated folder."""
+    """The contents of a suite that replace a generated folder."""
 
     services: list[ServiceSettings]
     never: list[str]

@@ -54,7 +54,7 @@ class Selectors:
 
 
 class Exclusions:
-    """What a suite must not affect."""
+    """The services, links and cells that a suite must not affect."""
 
     def __init__(self, plan: SuitePlan, system: SeenSystem) -> None:
         system = system.as_named_by(plan)

@@ -7,6 +7,7 @@ from typing import Final, NamedTuple, assert_never
 from raftchaos.common.text import format_names
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, CellStatus, FaultKind, Harm, MatrixCell
+from raftchaos.experiments.suite_plan import EVENTS_OF_FAULTS, CellEvent
 from raftchaos.reports import fixes
 from raftchaos.reports.text import count_of
 from raftchaos.suites.report.history_text import status_notes
@@ -14,22 +15,12 @@ from raftchaos.suites.report.labels import CHANGED_MARK, cell_label, describe_ag
 from raftchaos.verdicts.wording.service_sentences import describe_requests
 
 TITLE: Final = "Dependencies against faults"
-EVENT_LABELS: Final = {
-    FaultKind.SLOW: "slow",
-    FaultKind.ERRORS: "errors",
-    FaultKind.SHORT_OUTAGE: "short outage",
-    FaultKind.DOWN: "long outage",
-    FaultKind.RESTART: "restart",
-    FaultKind.FAILOVER: "failover",
-    FaultKind.NEW_ADDRESS: "new address",
-    FaultKind.DNS_FAILURE: "DNS fails",
-    FaultKind.START_DURING_OUTAGE: "start during outage",
-}
+EVENT_LABELS: Final = {FaultKind(fault): event.value for fault, event in EVENTS_OF_FAULTS.items()}
 NO_EXPERIMENT: Final = "-"
 """The label of an event that `init` or the user has left out."""
 _MAX_WAITING_ROWS: Final = 12
 """If more rows than this have nothing but "not run", they would hide the results, so a note counts them."""
-_INSTANCE_LABEL: Final = "one instance"
+_INSTANCE_LABEL: Final = CellEvent.ONE_INSTANCE.value
 _CUT_OFF_LABEL: Final = "cut off"
 """The event at a service's own instance. Its position has the fault of the long outage, which it does not resemble."""
 _FAILOVER_ADVICE: Final = (
