@@ -113,6 +113,7 @@ class InstanceObserver:
             is_incomplete=is_incomplete,
             instance=self._label,
             background_calls=traffic.background_calls,
+            uptime_ms=processes.uptime_ms,
         )
 
     def close(self) -> None:

@@ -116,6 +116,7 @@ class ProcessReport(NamedTuple):
     lasting_count: int
     started: tuple[ProcessEvent, ...]
     ended: tuple[ProcessEvent, ...]
+    uptime_ms: int | None
 
 
 class ProcessTracker:
@@ -172,6 +173,7 @@ class ProcessTracker:
                 ProcessEvent(process.name, process.is_main, process.age_ms(now), process.status)
                 for process in self._ended
             ),
+            uptime_ms=max((process.age_ms(now) for process in self._running.values()), default=None),
         )
         self._started = []
         self._ended = []

@@ -1,11 +1,13 @@
 """The `service` probe, which watches a running service from outside and sends nothing to it."""
 
-from typing import Annotated
+from typing import Annotated, Literal
 
 from raftchaos.common.schema.base import SpecModel
 from raftchaos.common.schema.values import CalledHost, ServiceName
 from raftchaos.common.schema.violations import FieldConflict, Violation
 from raftchaos.probes.catalog.base import EvidenceSource, ProbeType, SampleKind
+
+WatchRole = Literal["caller", "otherInstances"]
 
 
 class ServiceParameters(SpecModel):
@@ -19,6 +21,11 @@ class ServiceParameters(SpecModel):
     ] = None
     external_host: Annotated[
         CalledHost | None, "Alternative to `dependency`: the called HOST or HOST:PORT (the port defaults to 443)."
+    ] = None
+    role: Annotated[
+        WatchRole | None,
+        "For a service that gets no fault: `caller` watches all instances of one that calls `dependency`, and "
+        "`otherInstances` those that no other probe watches. They can fail the experiment, but need not meet a fault.",
     ] = None
 
     def validate(self) -> Violation | None:

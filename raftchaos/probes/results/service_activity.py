@@ -80,6 +80,8 @@ class RouteActivity(Record, frozen=True, array_like=True, gc=False):
     """For how many of `with_calls` the first call came within `PROMPT_CALL_MS`. Waiting for a thread delays it."""
     unverified: Count = 0
     """The number of `good` answers whose connection has ended, and that were not seen to be complete."""
+    body_sizes: tuple[tuple[Count, Count], ...] = ()
+    """The size class and the number of the successful responses whose bodies were measured in this second."""
 
     @property
     def ended(self) -> int:
@@ -136,6 +138,10 @@ class LinkActivity(Record, frozen=True, array_like=True, gc=False):
     """The longest wait for a server that ended in this second, with a reply or by closing a new connection."""
     abandoned_wait_ms: Count = 0
     """The longest wait for a server that the service gave up in this second, by closing a connection of any age."""
+    turns: RouteActivity | None = None
+    """For clients that cannot be read, the exchanges on their connections, from a question to the first reply."""
+    is_http2: bool = False
+    """Whether the link carries HTTP/2 without TLS, which includes gRPC."""
 
     @property
     def calls(self) -> int:
@@ -183,3 +189,9 @@ class ServiceActivity(Record, frozen=True, array_like=True, gc=False):
     """The number of calls that a proxy has refused for the task since the previous record."""
     accepted_calls: Count = 0
     """The number of other calls through that proxy."""
+    uptime_ms: Count | None = None
+    """The age of the oldest process, or None if there is none."""
+    descriptors: Count | None = None
+    """The number of open file descriptors of the lasting processes, or None if they were not counted."""
+    threads: Count | None = None
+    """The number of threads of the lasting processes, or None if they were not counted."""

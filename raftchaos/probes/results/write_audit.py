@@ -33,6 +33,8 @@ class WriteAuditRequest(Record, frozen=True):
     """How long the node keeps trying to read the store."""
     recovery_seconds: Finite = 0.0
     """How long after the faults the store may be unable to accept writes, or to make them visible."""
+    task: str = ""
+    """The task whose writes are audited. A load that outlasts a task begins a new log when this changes."""
 
 
 class WriteSummary(Record, frozen=True, array_like=True):
@@ -90,6 +92,10 @@ class WriteAuditStatus(Record, frozen=True, array_like=True):
 
     In the final report, it is instead the reason why the findings are missing or incomplete.
     """
+    done: Count = 0
+    """The number of confirmed writes that have been read back so far. For jobs, that means that they are done."""
+    oldest_waiting_ms: Count = 0
+    """For how long the oldest confirmed write has been waiting to be read back."""
 
 
 class WriteLog:

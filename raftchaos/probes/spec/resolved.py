@@ -126,6 +126,12 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
         return dependency
 
     @property
+    def watch_role(self) -> service.WatchRole | None:
+        """The role of a `service` probe whose instances get no fault, or None for any other probe."""
+        role: service.WatchRole | None = self.parameters.get("role") if self.watches_service else None
+        return role
+
+    @property
     def judges_fault_windows(self) -> bool:
         """Whether its expectations must hold under each step. A `service` probe has rules of its own instead."""
         return ProbePhase.CHAOS in self.during and not self.watches_service

@@ -15,29 +15,23 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import Final, NamedTuple
-from urllib.parse import urlsplit
 
 from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.common import limits
-from raftchaos.common.network.address import is_loopback
 from raftchaos.common.schema.names import sanitize_name
 from raftchaos.experiments.cells import CellPosition, FaultKind
 from raftchaos.experiments.resolved import SERVICE_RECOVERY_TIMEOUT_SECONDS, seed_of_name
 from raftchaos.experiments.spec.documents import API_VERSION
-from raftchaos.experiments.suite_plan import CheckSettings
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.onboarding.http_request import Json
-from raftchaos.probes.catalog import http, service
-from raftchaos.probes.spec.application import EVERY_REQUEST
+from raftchaos.probes.catalog import service
+from raftchaos.suites.planning import cell_checks
 from raftchaos.suites.planning.dependency_events import EVENT_BUILDERS, IDLE_LINK_EVENTS, Event, fault_step
 from raftchaos.suites.planning.literal_text import literal_spec
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 
-_HANG_SECONDS: Final = 10
-"""The time after which a request without a response counts as hanging."""
-_HANG_PROBE: Final = "no hang"
 _DIGEST_LENGTH: Final = 6
 _FILE_NUMBERS: Final = {
     FaultKind.SLOW: 1,
@@ -113,10 +107,10 @@ def _dependency_experiment(
     must_keep_working = dependency.is_optional and not event.interrupts_service
     probes = _probes(plan, observed, must_keep_working=must_keep_working)
     extra_fields: Json = {}
-    if fault is FaultKind.DOWN and plan.has_application and not dependency.is_optional:
-        probes.append(_hang_probe(plan))
+    if fault is FaultKind.DOWN and not dependency.is_optional and (hang_probes := cell_checks.hang_probes(plan)):
+        probes += hang_probes
         # A check that hangs delays the next, so there are too few of them for the probe's own statistics.
-        extra_fields["assertions"] = [{"probe": _HANG_PROBE, "minSuccessRate": 1}]
+        extra_fields["assertions"] = [{"probe": probe["name"], "minSuccessRate": 1} for probe in hang_probes]
     if event.consents:
         extra_fields["safety"] = {"allow": [consent.value for consent in event.consents]}
     expectation = "keep working while" if must_keep_working else "recover if"
@@ -177,9 +171,8 @@ def _common_fields(plan: ServicePlan, node: str, server_nodes: Sequence[str] = (
         fields["environment"] = plan.environments[reserved_node]
     if plan.has_application:
         fields["application"] = f"../{APPLICATION_FILE_NAME}"
-    if plan.audit_load is not None:
-        calls_loopback = is_loopback(urlsplit(plan.audit_load["url"]).hostname or "")
-        fields["load"] = [{**plan.audit_load, "from": "targets"} if calls_loopback else plan.audit_load]
+    if loads := cell_checks.audit_loads(plan):
+        fields["load"] = loads
     fields["recoveryTimeoutSeconds"] = SERVICE_RECOVERY_TIMEOUT_SECONDS
     return fields
 
@@ -189,39 +182,8 @@ def _probes(plan: ServicePlan, observed: Json, *, must_keep_working: bool) -> li
     # The space keeps the name apart from those of the application's requests.
     name = f"service {sanitize_name(plan.service.name)}"[: limits.MAX_NAME_LENGTH].strip()
     probes: list[Json] = [{"name": name, "type": service.PROBE.type, "parameters": observed}]
-    probes += [{"objective": objective} for objective in plan.objectives]
-    probes += [_check_probe(number, check) for number, check in enumerate(plan.checks, 1)]
-    if plan.has_application:
-        probes.append({"request": EVERY_REQUEST})
-    if plan.instance_parameters is not None:
-        probes.append({"name": "instance", **_instance_requests(plan)})
+    probes += cell_checks.steady_probes(plan)
     return probes if must_keep_working else [{**probe, "during": ["before", "after"]} for probe in probes]
-
-
-def _check_probe(number: int, check: CheckSettings) -> Json:
-    """Return the probe for a check of the suite. Reports show only its name, which cannot have the URL's slashes."""
-    server = urlsplit(check.url).netloc.rpartition("@")[2]
-    name = f"check {number} of {server}"[: limits.MAX_NAME_LENGTH]
-    probe: Json = {"name": name, "type": http.PROBE.type, "parameters": {"url": check.url}}
-    return probe if check.node is None else {**probe, "from": {"names": [check.node]}}
-
-
-def _instance_requests(plan: ServicePlan) -> Json:
-    """Return the fields of a probe that sends every request to the affected instance, or else to the service."""
-    if plan.instance_parameters is None:
-        return {"request": EVERY_REQUEST}
-    return {"request": EVERY_REQUEST, "from": "targets", "parameters": plan.instance_parameters}
-
-
-def _hang_probe(plan: ServicePlan) -> Json:
-    """Return a probe that accepts an error, but not a request that hangs."""
-    return {
-        "name": _HANG_PROBE,
-        **_instance_requests(plan),
-        "expect": {"allowErrors": True, "maxLatencyMs": None},
-        "timeoutSeconds": _HANG_SECONDS,
-        "during": ["before", "chaos"],
-    }
 
 
 def _experiment(plan: ServicePlan, position: CellPosition, spec: Json) -> PlannedExperiment:

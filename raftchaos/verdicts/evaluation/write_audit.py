@@ -69,10 +69,14 @@ class WriteAuditEvaluator:
             + _REPORT_DELAY_SECONDS
         )
         self._reports: dict[str, WriteLogReport] = {}
+        self.last_done_ms = 0
+        """The latest time at which a further write was read back, or 0 if none was."""
 
     def on_status(self, node: str, at_ms: int, status: WriteAuditStatus) -> None:
         """Record the status of a write log at `at_ms`. The reports of a node arrive in order."""
         previous = self._reports.get(status.log_name)
+        if status.done > (previous.status.done if previous else 0):
+            self.last_done_ms = max(self.last_done_ms, at_ms)
         opened_ms = previous.opened_ms if previous else at_ms - status.age_ms
         self._reports[status.log_name] = WriteLogReport(node, opened_ms, status)
 

@@ -72,6 +72,10 @@ class AssertionEvaluator:
         reasons = (audit.not_ready_reason(now_ms) for audit in self._write_audits.values())
         return any(reason is not None for reason, _ in reasons)
 
+    def last_job_done_ms(self) -> int | None:
+        """Return the latest time since which every audit has read back a write, or None if there is no audit."""
+        return min((audit.last_done_ms for audit in self._write_audits.values()), default=None)
+
     def awaits_samples(self, now_ms: int, faults_ended_ms: int, nodes: Collection[str]) -> bool:
         """Return whether a node has yet to report its results for the period that ended at `faults_ended_ms`."""
         if any(audit.awaits_comparison(now_ms, faults_ended_ms, nodes) for audit in self._write_audits.values()):

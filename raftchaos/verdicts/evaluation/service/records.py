@@ -7,7 +7,7 @@ from enum import StrEnum, auto
 from operator import attrgetter
 from typing import Final, NamedTuple
 
-from raftchaos.cluster.state.damage import Defect
+from raftchaos.cluster.state.damage import Defect, StoppedWork
 from raftchaos.common.records.record import MAX_INT64
 from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.probes.results.service_activity import LinkActivity, LinkRole, ServiceActivity
@@ -98,6 +98,8 @@ class Expectations(NamedTuple):
     """Whether no fault follows, so that this is the last chance to see a share of errors that remains."""
     earlier_damage: tuple[Defect, ...] = ()
     """What an earlier task has left broken. The first fault waits until it is repaired."""
+    dismissed_work: tuple[StoppedWork, ...] = ()
+    """The kinds of message that a restart has not brought back. They are not expected after a fault."""
 
 
 @dataclass(frozen=True, slots=True)
