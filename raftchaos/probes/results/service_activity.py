@@ -16,6 +16,8 @@ from raftchaos.common.records.record import Count, Record
 MAX_ROUTES: Final = 32
 """The most routes in one record. The requests of all further routes are counted under `OTHER_ROUTES`."""
 OTHER_ROUTES: Final = "other routes"
+MAX_BODY_SIZES: Final = 16
+"""The most size classes of one route in one record: the smallest, the largest, and the most frequent others."""
 MAX_LINKS: Final = 16
 """The most links in one record. The dependency is always among them, and the choice of the others does not change."""
 MAX_PROCESS_EVENTS: Final = 16

@@ -1,8 +1,11 @@
 """The part of the `service` probe that reads packets. It runs in a sandboxed process, one for each watched instance.
 
 - `packets` decodes the copies of TCP segments that the kernel delivers.
-- `traffic` follows the connections, and counts their messages and HTTP requests. `routes` names those requests,
-  and `responses` tells whether their answers are complete.
+- `traffic` follows the connections, and counts their messages. It gives each connection of a client to a `reader`,
+  which `recognition` chooses.
+- `http1` reads HTTP/1, and `responses` tells whether its answers are complete.
+- `turns` times the exchanges of any other protocol, and those under TLS.
+- `ledger` counts the requests that the readers find, and `routes` names them.
 - `ipc` has the messages between the process and the peer, and `__main__` is its entry point.
 
 `raftchaos.faults.observation` holds the part that needs privileges, and starts this one.

@@ -48,6 +48,21 @@ class Response:
         known_bytes = self._tail + data if follows_previous else data
         self._tail = known_bytes[-len(_LAST_CHUNK) :] if is_whole else b""
 
+    @property
+    def sent_body_bytes(self) -> int:
+        """The size of the body so far, with the framing of its chunks. A head whose end was not seen counts too."""
+        head_end = self._head.find(_END_OF_HEAD)
+        return self._sent_bytes if head_end < 0 else self._sent_bytes - head_end - len(_END_OF_HEAD)
+
+    def final_body_bytes(self) -> int | None:
+        """Return the size of the whole body, or None if neither the head nor a last chunk has shown it."""
+        head_end = self._head.find(_END_OF_HEAD)
+        fields_end = len(self._head) if head_end < 0 else head_end + len(_END_OF_HEAD)
+        if length := _CONTENT_LENGTH.search(self._head, 0, fields_end):
+            return int(length[1])
+        has_ended = self._tail == _LAST_CHUNK and _CHUNKED.search(self._head, 0, fields_end)
+        return self.sent_body_bytes if has_ended else None
+
     def completeness(self, *, is_reset: bool) -> Completeness:
         """Return what the client has got if the connection ends now, with a reset or in the orderly way."""
         head, end_of_head, _ = self._head.partition(_END_OF_HEAD)

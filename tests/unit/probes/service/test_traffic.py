@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from raftchaos.common.network.moved_addresses import MOVED_NETWORKS
 from raftchaos.common.network.netlink_codec import encode_attribute, encode_message
 from raftchaos.probes.results.service_activity import (
+    MAX_BODY_SIZES,
     MAX_ROUTES,
     OTHER_ROUTES,
     LinkActivity,
@@ -23,56 +24,12 @@ from raftchaos.probes.results.service_activity import (
 from raftchaos.probes.service.ipc import ReportRequest, TrafficReport
 from raftchaos.probes.service.packets import ACK, FIN, PSH, RST, SYN, parse_segments
 from raftchaos.probes.service.routes import RouteNames
-from raftchaos.probes.service.traffic import TrafficCounter
+from tests.support.watched_wire import BROWSER, SETTINGS, SHOP, Connection, Wire
 
-SHOP = ip_address("10.0.0.1").packed
-CACHE = ip_address("10.0.0.2").packed
-BROWSER = ip_address("10.0.0.3").packed
-SETTINGS = ReportRequest(frozenset({80}), frozenset({(CACHE, 6379)}))
 REQUEST = b"GET /items/17?key=secret HTTP/1.1\r\n"
 ROUTE = "GET /items/{id}"
 INPUT_HOOK = 1
 OUTPUT_HOOK = 3
-
-
-class Wire:
-    """A counter with a clock."""
-
-    def __init__(self) -> None:
-        self.now = 0.0
-        self.counter = TrafficCounter(SETTINGS, self.now)
-
-    def report(self, settings: ReportRequest = SETTINGS) -> TrafficReport:
-        return self.counter.report(settings, self.now)
-
-    def client(self) -> Connection:
-        connection = Connection(self, (SHOP, 80, BROWSER, 50_000))
-        connection.receive(flags=SYN)
-        connection.send(flags=SYN | ACK)
-        return connection
-
-    def older_call(self, address: bytes = CACHE) -> Connection:
-        return Connection(self, (SHOP, 40_000, address, 6379))
-
-
-class Connection:
-    """A connection whose sequence numbers are about to wrap around."""
-
-    def __init__(self, wire: Wire, key: tuple[bytes, int, bytes, int]) -> None:
-        self._wire = wire
-        self._key = key
-        self.sequences = dict.fromkeys((True, False), 2**32 - 5)
-
-    def send(self, data: bytes = b"", flags: int = PSH | ACK) -> None:
-        self._transmit(True, data, flags)
-
-    def receive(self, data: bytes = b"", flags: int = PSH | ACK) -> None:
-        self._transmit(False, data, flags)
-
-    def _transmit(self, is_sent: bool, data: bytes, flags: int) -> None:
-        segment = (self._key, is_sent, flags, self.sequences[is_sent] % 2**32, len(data), data)
-        self._wire.counter.add([segment], self._wire.now)
-        self.sequences[is_sent] += len(data) + bool(flags & SYN)
 
 
 @pytest.fixture
@@ -231,6 +188,52 @@ def test_an_answer_that_breaks_off_is_an_error(wire: Wire, name: str) -> None:
             client.send(part)
     client.send(flags=FIN | ACK)
     assert counts(wire) == expected
+
+
+BODIES = {
+    "a length, before the body": ([WITH_LENGTH], 10),
+    "a length in a head that is cut short": ([WITH_LENGTH[:-2], 5000], 10),
+    "an empty page": ([WITH_LENGTH.replace(b"10", b"0")], 0),
+    "chunks": ([CHUNKED, b"2\r\nok\r\n", b"0\r\n\r\n"], 12),
+    "chunks that were not copied": ([CHUNKED, 5000, b"0"], 5001),
+    "a body that quotes a length": ([CHUNKED + b"\ncontent-length: 7\r\n", 500, b"0"], 521),
+    "a part": ([WITH_LENGTH.replace(b"200", b"206")], None),
+    "no content": ([WITH_LENGTH.replace(b"200", b"204")], None),
+    "an error page": ([WITH_LENGTH.replace(b"200", b"404")], None),
+}
+
+
+@pytest.mark.parametrize("name", BODIES)
+def test_the_body_of_a_success_is_measured_once(wire: Wire, name: str) -> None:
+    parts, body_bytes = BODIES[name]
+    client = wire.client()
+    client.receive(REQUEST)
+    for part in parts:
+        if isinstance(part, int):
+            client.sequences[True] += part
+        else:
+            client.send(part)
+    client.receive(REQUEST)
+    (route,) = wire.report().routes
+    assert route.body_sizes == (() if body_bytes is None else ((size_class(body_bytes), 1),))
+
+
+@pytest.mark.parametrize(("flags", "sizes"), [(FIN | ACK, ((size_class(5000), 1),)), (RST, ())])
+def test_a_body_without_a_length_ends_with_its_connection(wire: Wire, flags: int, sizes: object) -> None:
+    client = wire.client()
+    client.receive(REQUEST)
+    client.send(b"HTTP/1.0 200 OK\r\n\r\n" + bytes(5000))
+    client.send(flags=flags)
+    assert wire.report().routes[0].body_sizes == sizes
+
+
+def test_the_sizes_of_a_route_are_bounded_and_keep_their_range(wire: Wire) -> None:
+    client = wire.client()
+    for length in (0, *range(100, 5000, 10), 60_000):
+        client.receive(REQUEST)
+        client.send(WITH_LENGTH.replace(b"10", b"%d" % length))
+    sizes = wire.report().routes[0].body_sizes
+    assert (len(sizes), sizes[0], sizes[-1]) == (MAX_BODY_SIZES, (0, 1), (size_class(60_000), 1))
 
 
 def test_the_answer_to_head_has_no_body(wire: Wire) -> None:
