@@ -261,13 +261,28 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
 
     @cached_property
     def digest(self) -> str:
-        """The hexadecimal SHA-256 of the experiment, without the nodes, pods and objectives looked up at submission."""
+        """The hexadecimal SHA-256 of the experiment, without what is looked up at submission.
+
+        That is its nodes, pods and objectives, and its watchers, some of which may have been dropped.
+        """
         written = self if self.service_nodes is None else replace(self, service_nodes=None)
+        if self.watchers:
+            written = replace(written, steady_state=tuple(probe for probe in self.steady_state if not probe.watch_role))
         if self.targets_pods:
             written = replace(written, steps=tuple(step.as_written() for step in self.steps))
         if self.names_objectives or any(probe.preferred_nodes or probe.calls_loopback for probe in self.steady_state):
-            written = replace(written, steady_state=tuple(probe.as_written() for probe in self.steady_state))
+            written = replace(written, steady_state=tuple(probe.as_written() for probe in written.steady_state))
         return hashlib.sha256(_with_stable_headers(written.packed)).hexdigest()
+
+    @property
+    def tested_probes(self) -> list[ResolvedProbe]:
+        """The `service` probes of the services that are tested."""
+        return [probe for probe in self.steady_state if probe.watches_tested_service]
+
+    @property
+    def watchers(self) -> list[ResolvedProbe]:
+        """The `service` probes of their callers, and of their other instances."""
+        return [probe for probe in self.steady_state if probe.watch_role is not None]
 
     @property
     def names_objectives(self) -> bool:

@@ -19,6 +19,7 @@ from raftchaos.node.observation.metric_preview import preview_metric_probes
 from raftchaos.node.observation.probe_manager import ProbeMultiplexer
 from raftchaos.node.proxies.proxy_manager import ProxyManager
 from raftchaos.node.services.service_lookup import ServiceLookup
+from raftchaos.node.services.watcher_placement import WatcherPlacement
 from raftchaos.raft.replicated_log import ProposalResult
 from raftchaos.verdicts.results.tasks import PlannedMetricProbe
 
@@ -35,19 +36,22 @@ class Submissions:
         peer: PeerContext,
         *,
         service_lookup: ServiceLookup,
+        watcher_placement: WatcherPlacement,
         capability_checker: CapabilityChecker,
         proxies: ProxyManager,
         probes: ProbeMultiplexer,
     ) -> None:
         self._peer = peer
         self._service_lookup = service_lookup
+        self._watcher_placement = watcher_placement
         self._capability_checker = capability_checker
         self._proxies = proxies
         self._probes = probes
 
     async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
         """Return the experiment with the pods that its selectors match now, or the nodes that run its services."""
-        return await resolve_pods(await self._service_lookup.resolve_nodes(orchestration), self._peer.state.nodes)
+        orchestration = await self._service_lookup.resolve_nodes(orchestration)
+        return await self._watcher_placement.place(await resolve_pods(orchestration, self._peer.state.nodes))
 
     async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
         """Dry-run a task on its target nodes, and return the actions that each step would take.

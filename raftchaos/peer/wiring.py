@@ -86,6 +86,7 @@ class Peer:
                 *self.node.kubernetes.background_tasks(),
                 self.node.runs.capability_checker.run(),
                 self.node.services.lookup.run(),
+                self.node.services.watcher_placement.run(),
                 self.node.services.inventory_publisher.run(),
                 self.node.services.catalog.run(),
                 self.node.runs.halts.run(),

@@ -262,7 +262,14 @@ class PeerProcess:
 
     def _services(self, peer: PeerContext) -> PeerBackend:
         unused: Any = _Unused()
-        submissions = Submissions(peer, service_lookup=unused, capability_checker=unused, proxies=unused, probes=unused)
+        submissions = Submissions(
+            peer,
+            service_lookup=unused,
+            watcher_placement=unused,
+            capability_checker=unused,
+            proxies=unused,
+            probes=unused,
+        )
         used_parts: dict[str, Any] = {
             "peer": peer,
             "replica": self.replica,

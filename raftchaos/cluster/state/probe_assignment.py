@@ -15,7 +15,7 @@ from raftchaos.common import limits
 from raftchaos.common.network.address import is_loopback, parse_address
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.experiments.resolved import ResolvedOrchestration
-from raftchaos.probes.spec.resolved import ResolvedLoad, SourcePolicy
+from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe, SourcePolicy
 
 
 class ProbeAssignmentCache:
@@ -34,10 +34,7 @@ class ProbeAssignmentCache:
             cached_targets, assignments = self._by_task[task.id]
             if cached_targets is task.targets:
                 return assignments
-        assignments = [
-            assigned_nodes(probe.source_nodes, task, nodes, probe.preferred_nodes)
-            for probe in task.orchestration.steady_state
-        ]
+        assignments = [probe_nodes(probe, task, nodes) for probe in task.orchestration.steady_state]
         self._by_task[task.id] = (task.targets, assignments)
         return assignments
 
@@ -51,7 +48,7 @@ def place_loopback_probes(experiment: ResolvedOrchestration, nodes: Mapping[str,
     if not any(probe.calls_loopback for probe in experiment.steady_state):
         return experiment
     hosts = (parse_address(node.raft_address)[0] for node in nodes.values() if node.raft_address)
-    service_nodes = (probe.source_nodes for probe in experiment.steady_state if probe.watched_service)
+    service_nodes = (probe.source_nodes for probe in experiment.tested_probes)
     placement = SourcePolicy.ONE if all(map(is_loopback, hosts)) else next(service_nodes, SourcePolicy.TARGETS)
     probes = tuple(
         replace(probe, source_nodes=placement) if probe.calls_loopback else probe for probe in experiment.steady_state
@@ -59,12 +56,21 @@ def place_loopback_probes(experiment: ResolvedOrchestration, nodes: Mapping[str,
     return replace(experiment, steady_state=probes)
 
 
+def probe_nodes(probe: ResolvedProbe, task: Task, nodes: Mapping[str, Node]) -> list[str]:
+    """Return the nodes that run a probe. A watcher of other instances avoids those where a tested probe takes all."""
+    names = assigned_nodes(probe.source_nodes, task, nodes, probe.preferred_nodes)
+    if probe.watch_role != "otherInstances":
+        return names
+    taken = {name for tested in task.orchestration.tested_probes for name in probe_nodes(tested, task, nodes)}
+    return [name for name in names if name not in taken or name in probe.shared_nodes]
+
+
 def load_senders(load: ResolvedLoad, task: Task, nodes: Mapping[str, Node]) -> list[str]:
     """Return the nodes that send a load. One to a loopback address follows a `service` probe with `from: one`."""
     url = load.parameters.url or f"//{load.parameters.address}"
-    watchers = [probe for probe in task.orchestration.steady_state if probe.watches_service]
-    follows_service = bool(watchers) and is_loopback(urlsplit(url).hostname or "")
-    return assigned_nodes(load.source_nodes, task, nodes, watchers[0].preferred_nodes if follows_service else ())
+    tested = task.orchestration.tested_probes
+    follows_service = bool(tested) and is_loopback(urlsplit(url).hostname or "")
+    return assigned_nodes(load.source_nodes, task, nodes, tested[0].preferred_nodes if follows_service else ())
 
 
 def assigned_nodes(

@@ -111,12 +111,15 @@ def check_until(context: ValidationContext, resolved: ResolvedOrchestration) -> 
 
 
 def check_watched_dependencies(context: ValidationContext, resolved: ResolvedOrchestration) -> None:
-    """Check that a watched service has a probe for each dependency with a fault, to tell which requests met it."""
-    watched = {
-        (probe.parameters["service"], probe.watched_dependency)
-        for probe in resolved.steady_state
-        if probe.watches_service
-    }
+    """Check that a tested service has a probe for each dependency with a fault, and that watchers have such a service.
+
+    The dependency tells which requests met the fault.
+    """
+    if resolved.watchers and not resolved.tested_probes:
+        actual = "only service probes with a role"
+        expected = "also a service probe without a role, for the service that is tested"
+        context.problems.add(context.origin, (*context.path, "steadyState"), actual, FieldConflict(expected))
+    watched = {(probe.parameters["service"], probe.watched_dependency) for probe in resolved.tested_probes}
     services = {service for service, _ in watched}
     faulted = [(fault.common.service, fault.common.called) for step in resolved.steps for fault in step.faults]
     for service, called in dict.fromkeys(faulted):

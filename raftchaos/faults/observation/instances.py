@@ -5,6 +5,7 @@ label when it stops, and passes it on to the next instance that appears. All cal
 """
 
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -34,6 +35,20 @@ _PAUSE_PROGRAM: Final = "pause"
 
 
 @dataclass(frozen=True, slots=True)
+class Watcher:
+    """Marks the observation of a service that gets no fault. It passes over the instances that it cannot watch."""
+
+    taken_services: frozenset[str] = frozenset()
+    """The names whose instances another probe watches on this node."""
+    taken_pods: frozenset[str] = frozenset()
+    """The UIDs of the pods that get a fault."""
+
+    def leaves_out(self, service: LocalService) -> bool:
+        """Return whether an instance belongs to the probe of the tested service."""
+        return service.pod_uid in self.taken_pods or any(map(service.has_name, self.taken_services))
+
+
+@dataclass(frozen=True, slots=True)
 class Observation:
     """The service that a `service` probe asks a node to watch."""
 
@@ -44,6 +59,8 @@ class Observation:
     """The pods of the service that get a fault, on all nodes. If there are any, no others are watched."""
     kubernetes_namespace: str = ""
     """The namespace in which a workload's bare name is looked up, or "" for all."""
+    watcher: Watcher | None = None
+    """None if the service is the one that is tested."""
 
 
 Authorizer = Callable[[LocalService, Observation], None]
@@ -136,7 +153,7 @@ class InstanceFinder:
                     raise destinations.absence or NotFound(f"{observation.selection.called} has no address")
                 instances[label] = replace(instance, dependency=destinations.endpoints)
             except RaftchaosError:
-                if not instance.dependency:
+                if not instance.dependency and observation.watcher is None:
                     raise
         self._instances = instances
         return instances
@@ -155,6 +172,8 @@ class InstanceFinder:
             candidates = [service for service in candidates if service.pod_uid is not None]
         inventories = [structs.replace(inventory, services=tuple(candidates))]
         services = find_instances(str(observation.selection.service), inventories)
+        if observation.watcher is not None:
+            return self._select_for_watcher(observation, observation.watcher, services, inventory)
         if not observation.pods:
             return services
         if self._bystander_pods is None:
@@ -168,6 +187,22 @@ class InstanceFinder:
             service for service in services if service not in selected and service.pod_uid not in self._bystander_pods
         ]
         return selected + new[: max(0, len(self._instances) - len(selected))]
+
+    def _select_for_watcher(
+        self, observation: Observation, watcher: Watcher, services: Sequence[LocalService], inventory: NodeInventory
+    ) -> list[LocalService]:
+        """Return the instances that can be watched. One that appears later only takes the place of one that is gone."""
+        watched = {instance.namespace.inode for instance in self._instances.values() if instance.namespace}
+        others = [service for service in services if not watcher.leaves_out(service)]
+        selected = [service for service in others if service.namespace in watched]
+        for service in others:
+            if len(selected) >= (len(self._instances) or MAX_INSTANCES):
+                break
+            if service not in selected and _is_within_confinement(service, observation.step):
+                with suppress(Refused):
+                    self._describe(observation, service, inventory, None)
+                    selected.append(service)
+        return selected
 
     def _describe(
         self, observation: Observation, service: LocalService, inventory: NodeInventory, previous: Instance | None
@@ -191,6 +226,14 @@ class InstanceFinder:
             dependency=frozenset().union(*(instance.dependency for instance in earlier_instances)),
             is_pod=service.kind is ServiceKind.WORKLOAD,
         )
+
+
+def _is_within_confinement(service: LocalService, step: ResolvedStep) -> bool:
+    """Return whether an instance is in a namespace to which the user of a suite is confined, if there are any."""
+    confinement = None if step.impersonation is None else step.impersonation.confinement
+    if confinement is None or "" in confinement.namespaces:
+        return True
+    return service.kind is ServiceKind.WORKLOAD and service.name.partition("/")[0] in confinement.namespaces
 
 
 def _choose_label(service: LocalService, observation: Observation, vacant_labels: Sequence[str], number: int) -> str:

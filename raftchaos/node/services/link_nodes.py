@@ -22,27 +22,27 @@ def has_choice_of_nodes(experiment: ResolvedOrchestration) -> bool:
 
 def with_link_nodes(experiment: ResolvedOrchestration, service_map: ServiceMap) -> ResolvedOrchestration:
     """Return the experiment with only those candidates for its targets and probes that are an end of its link."""
-    watcher = _link_probe(experiment)
-    if watcher is None:
+    tested = _link_probe(experiment)
+    if tested is None:
         return experiment
-    clients = _full_names(service_map, watcher.watched_service)
-    servers = _full_names(service_map, watcher.watched_dependency)
+    clients = _full_names(service_map, tested.watched_service)
+    servers = _full_names(service_map, tested.watched_dependency)
     links = [link for link in service_map.links if link.service in clients]
     links = [link for link in links if not servers.isdisjoint({link.dependency, *map(str, link.addresses)})]
     links = [link for link in links if not link.is_idle] or links
     client_nodes = {node for link in links for node in link.nodes}
     if (count := _target_count(experiment)) is not None and experiment.service_nodes is not None:
-        targets_server = experiment.services == [watcher.watched_dependency]
+        targets_server = experiment.services == [tested.watched_dependency]
         ends = {node for link in links for node in link.dependency_nodes} if targets_server else client_nodes
         targets = _prefer(experiment.service_nodes, ends, count)
-        if targets_server and count == 1 and set(targets) <= set(_prefer(watcher.preferred_nodes, client_nodes, 1)):
+        if targets_server and count == 1 and set(targets) <= set(_prefer(tested.preferred_nodes, client_nodes, 1)):
             # Each instance may call only the server beside it, and a probe would otherwise avoid the target.
             targets = targets[:1]
             client_nodes = set(targets)
         experiment = replace(experiment, service_nodes=targets)
     probes = [
         replace(probe, preferred_nodes=_prefer(probe.preferred_nodes, client_nodes, 1))
-        if probe is watcher or probe.calls_loopback
+        if probe is tested or probe.calls_loopback
         else probe
         for probe in experiment.steady_state
     ]
@@ -50,8 +50,7 @@ def with_link_nodes(experiment: ResolvedOrchestration, service_map: ServiceMap) 
 
 
 def _link_probe(experiment: ResolvedOrchestration) -> ResolvedProbe | None:
-    probes = (probe for probe in experiment.steady_state if probe.watches_service and probe.watched_dependency)
-    return next(probes, None)
+    return next((probe for probe in experiment.tested_probes if probe.watched_dependency), None)
 
 
 def _target_count(experiment: ResolvedOrchestration) -> int | None:

@@ -152,7 +152,7 @@ def with_probe_nodes(
 
 
 def _watches_any_instance(probe: ResolvedProbe) -> bool:
-    return probe.watches_service and probe.source_nodes is SourcePolicy.ONE
+    return probe.watches_tested_service and probe.source_nodes is SourcePolicy.ONE
 
 
 def _eligible_nodes(orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]) -> list[str]:

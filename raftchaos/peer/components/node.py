@@ -13,6 +13,7 @@ from raftchaos.cluster.state_machine.commands import RegisterNode
 from raftchaos.common.node_selection import NODE_LABEL
 from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.inventory import read_inventory
+from raftchaos.faults.observation.instances import kubernetes_authorizer
 from raftchaos.faults.results.inventory import NodeInventory
 from raftchaos.faults.selection.resolver import ServiceResolver
 from raftchaos.node.agent.agent import Agent
@@ -42,6 +43,7 @@ from raftchaos.node.services.discovery import Discovery
 from raftchaos.node.services.service_catalog import InventoryPublisher, ServiceCatalog
 from raftchaos.node.services.service_lookup import ServiceLookup
 from raftchaos.node.services.service_mapping import ServiceMapper
+from raftchaos.node.services.watcher_placement import WatcherPlacement
 from raftchaos.node.submissions import Submissions
 from raftchaos.peer.components.core import PeerCore
 from raftchaos.peer.data_plane import DataPlane, ProxyLeaseListener
@@ -53,6 +55,7 @@ class ServiceComponents:
 
     mapper: ServiceMapper
     lookup: ServiceLookup
+    watcher_placement: WatcherPlacement
     inventory_publisher: InventoryPublisher
     catalog: ServiceCatalog
     resolver: ServiceResolver
@@ -167,6 +170,7 @@ def build_node(core: PeerCore) -> NodeComponents:
         submissions=Submissions(
             context,
             service_lookup=services.lookup,
+            watcher_placement=services.watcher_placement,
             capability_checker=runs.capability_checker,
             proxies=data_plane.proxies,
             probes=monitoring.probe_multiplexer,
@@ -177,7 +181,9 @@ def build_node(core: PeerCore) -> NodeComponents:
 
 def _build_services(core: PeerCore, proxies: Callable[[], Awaitable[Sequence[ProxyRecord]]]) -> ServiceComponents:
     context = core.context
-    containers = ContainerReader(core.settings.label.get(NODE_LABEL))
+    kubernetes_node = core.settings.label.get(NODE_LABEL)
+    containers = ContainerReader(kubernetes_node)
+    authorize = kubernetes_authorizer(kubernetes_node) if kubernetes_node else None
 
     def read_own_inventory() -> NodeInventory:
         return read_inventory(containers.read())
@@ -191,6 +197,7 @@ def _build_services(core: PeerCore, proxies: Callable[[], Awaitable[Sequence[Pro
     return ServiceComponents(
         mapper=mapper,
         lookup=ServiceLookup(context, read_own_inventory, mapper.map_of_live_nodes),
+        watcher_placement=WatcherPlacement(context, read_own_inventory, authorize),
         inventory_publisher=InventoryPublisher(context, read_own_inventory),
         catalog=ServiceCatalog(context),
         resolver=ServiceResolver(read_own_inventory, DependencyLookup(context).find_blocking),

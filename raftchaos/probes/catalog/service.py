@@ -25,7 +25,8 @@ class ServiceParameters(SpecModel):
     role: Annotated[
         WatchRole | None,
         "For a service that gets no fault: `caller` watches all instances of one that calls `dependency`, and "
-        "`otherInstances` those that no other probe watches. They can fail the experiment, but need not meet a fault.",
+        "`otherInstances` those that no other probe watches. They can fail the experiment, but need not meet a fault. "
+        "Such a probe ignores `from`, and is left out if no node can watch an instance.",
     ] = None
 
     def validate(self) -> Violation | None:

@@ -77,6 +77,8 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
     """The nodes that could query that objective then, or that ran the service which the probe observes."""
     calls_loopback: bool = False
     """Whether the probe has a loopback address and no `from`, so that it gets its nodes when the task is submitted."""
+    shared_nodes: tuple[BoundedName, ...] = ()
+    """The nodes on which a watcher of other instances has some left if the tested service is watched there too."""
 
     def __post_init__(self) -> None:
         if not (
@@ -130,6 +132,11 @@ class ResolvedProbe(Record, frozen=True, omit_defaults=True):
         """The role of a `service` probe whose instances get no fault, or None for any other probe."""
         role: service.WatchRole | None = self.parameters.get("role") if self.watches_service else None
         return role
+
+    @property
+    def watches_tested_service(self) -> bool:
+        """Whether it is a `service` probe without a role, as opposed to a watcher of callers or other instances."""
+        return self.watches_service and self.watch_role is None
 
     @property
     def judges_fault_windows(self) -> bool:

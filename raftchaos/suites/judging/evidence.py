@@ -145,10 +145,10 @@ def measure_figures(summary: FinishedTask, report: TaskReport, requests: Request
 
 def nodes_of_service(report: TaskReport) -> tuple[str, ...]:
     """Return where the service was observed. That is not where the fault was, if its dependency was restarted."""
-    definitions = report.experiment.steady_state if report.experiment else ()
-    sources = next((probe.source_nodes for probe in definitions if probe.watches_service), SourcePolicy.TARGETS)
+    tested = report.experiment.tested_probes if report.experiment else []
+    sources = tested[0].source_nodes if tested else SourcePolicy.TARGETS
     if sources is SourcePolicy.ONE:
-        candidates = next(probe.preferred_nodes for probe in definitions if probe.watches_service)
+        candidates = tested[0].preferred_nodes
         return candidates if len(candidates) == 1 else ()
     if isinstance(sources, SourcePolicy):
         return report.task.targets
