@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from typing import Annotated, Any
 
 from raftchaos.common.schema.values import HttpToken, RequestBody, StatusPatterns
-from raftchaos.common.schema.violations import Violation
+from raftchaos.common.schema.violations import FieldConflict, Violation
 from raftchaos.probes.catalog.base import EvidenceSource, Latency, PolledExpected, ProbeType, WebParameters
 from raftchaos.probes.catalog.http_requests import (
     ExpectedBody,
@@ -33,6 +33,11 @@ class HttpParameters(WebParameters):
         "Whether the connection is reused for the next request, as long-running clients do; default false. Some "
         "faults affect only new connections, and others only existing ones.",
     ] = False
+    alternate: Annotated[
+        bool | None,
+        "With keepAlive: whether every second check opens a new connection instead; if omitted, false. The kept "
+        "connection then outlasts a timeout by up to 20 s, as it does for clients with HTTP/2.",
+    ] = None
 
     form: Form = None
     login: Login = None
@@ -61,6 +66,8 @@ class HttpParameters(WebParameters):
         return self.request_plan().secret_names()
 
     def validate(self) -> Violation | None:
+        if self.alternate and not self.keep_alive:
+            return FieldConflict("keepAlive: true together with alternate")
         if self.sequence is not None and (violation := validate_sequence_base(self._single_request())):
             return violation
         return self.request_plan().validate() or super().validate()

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+from itertools import cycle
 
 from raftchaos.common.schema.json_paths import find_all
 from raftchaos.measurements.probe_failures import (
@@ -21,6 +22,7 @@ from raftchaos.probes.http.sequence import ExpectationCheck
 from raftchaos.probes.http.service_client import fetch_secrets
 from raftchaos.probes.http.session import HttpSession, Iteration
 from raftchaos.probes.probers.base import Prober
+from raftchaos.probes.probers.kept_connection import KeptConnection
 
 
 class HttpProber(Prober):
@@ -33,8 +35,12 @@ class HttpProber(Prober):
             parameters.request_plan(),
             access,
             lambda: fetch_secrets(access, self.key),
-            reuse="keepAlive" if parameters.keep_alive else "never",
+            reuse="keepAlive" if parameters.keep_alive and not parameters.alternate else "never",
         )
+        self._second_connection = KeptConnection(self._session.plan, access) if parameters.alternate else None
+        self._turns = cycle([self._second_connection, None])
+        self._connection: KeptConnection | None = None
+        """The connection of the current check, or None if the session chooses it."""
         self._iteration: Iteration | None = None
 
     async def prepare(self, timeout_seconds: float) -> None:
@@ -45,7 +51,8 @@ class HttpProber(Prober):
         """Send the requests and check their responses."""
         self._iteration = self._session.begin()
         check = ExpectationCheck(self.response_checker, len(self._session.plan.requests), self._expect)
-        failure = await self._iteration.run(check)
+        self._connection = next(self._turns)
+        failure = await self._iteration.run(check, send=None if self._connection is None else self._connection.send)
         sequence = self._iteration.sequence
         if failure is not None:
             self.retry_after_seconds = retry_after_seconds(sequence.response)
@@ -59,7 +66,7 @@ class HttpProber(Prober):
 
     def pending_operation(self) -> PendingOperation | None:
         """Return the preparatory operation that is still in progress, such as a DNS lookup, or None."""
-        return self._session.client.pending_operation
+        return (self._connection or self._session).client.pending_operation
 
     def attribute_timeout(self, timeout: ResponseTimeout) -> ProbeFailure:
         """Name the request of the sequence that was not answered in time."""
@@ -68,6 +75,8 @@ class HttpProber(Prober):
     async def close(self) -> None:
         """Close the session."""
         await self._session.close()
+        if self._second_connection is not None:
+            await self._second_connection.close()
 
 
 def number_at(path: str, response: HttpResponse) -> float | None:

@@ -119,8 +119,8 @@ REFUSED: list[tuple[dict[str, Any], str]] = [
     ({**HTTP, "expct": {}}, "expct: an unknown field"),
     (
         {**HTTP, "parameters": {**URL, "metod": "GET"}},
-        "one of url, headers, caFile, verify, proxyUrl, method, body, keepAlive, form, login, sequence, "
-        "sessionSeconds; method?",
+        "one of url, headers, caFile, verify, proxyUrl, method, body, keepAlive, alternate, form, login, sequence, "
+        "… (1 more); method?",
     ),
     ({**HTTP, "parameters": {"url": "ftp://shop"}}, "a URL, such as http://"),
     ({**HTTP, "parameters": {"url": "http://shop:99999/"}}, "a URL, such as http://"),
