@@ -26,8 +26,8 @@ from raftchaos.faults.observation.instances import Authorizer, InstanceFinder, O
 from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.results.inventory import NodeInventory
 from raftchaos.faults.selection.resolver import ServiceResolver
+from raftchaos.node.agent.observations import observation_of
 from raftchaos.node.context import PeerContext
-from raftchaos.node.observation.observations import observation_of
 from raftchaos.node.services.service_lookup import TIMEOUT_SECONDS, live_nodes
 from raftchaos.probes.spec.resolved import ResolvedProbe, SourcePolicy
 

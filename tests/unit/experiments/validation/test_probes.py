@@ -249,7 +249,7 @@ def test_a_watcher_needs_a_tested_service_and_does_not_stand_in_for_its_probe() 
     calls = {"service": "shop", "dependency": "redis"}
     steps = [{"name": "down", "scenario": "partition", "parameters": calls}]
     watcher = {"name": "others", "type": "service", "parameters": {**calls, "role": "otherInstances"}}
-    assert resolve_probes({"name": "shop", "type": "service", "parameters": calls}, watcher, steps=steps)
+    assert resolve_probes({"name": "shop", "type": "service", "parameters": dict(calls)}, watcher, steps=steps)
     with pytest.raises(InvalidDocument, match="only service probes with a role"):
         resolve_probes(watcher, steps=steps)
     with pytest.raises(InvalidDocument, match="no service probe of shop that names redis"):

@@ -19,7 +19,7 @@ from raftchaos.faults.observation.instances import MAX_INSTANCES, Authorizer, In
 from raftchaos.faults.results.inventory import LocalNamespace, LocalService, NodeInventory, ServiceKind
 from raftchaos.faults.selection import resolver
 from raftchaos.faults.spec.resolved import Pod, PodRule, ResolvedFault, ResolvedStep
-from raftchaos.node.observation.observations import assigned_observation
+from raftchaos.node.agent.observations import assigned_observation
 from raftchaos.node.services.watcher_placement import (
     MAX_WATCHED_INSTANCES,
     count_instances,
