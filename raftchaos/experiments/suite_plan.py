@@ -3,9 +3,10 @@
 Names are stored as the user has written them. They may be aliases, which only the running system can resolve.
 """
 
+import json
 from collections.abc import Mapping
 from enum import StrEnum
-from typing import Annotated, Final
+from typing import Annotated, Any, Final, Self
 
 from msgspec import Meta, field
 
@@ -78,10 +79,28 @@ class CellSelector(Record, frozen=True, omit_defaults=True):
 
 
 class CheckSettings(Record, frozen=True, omit_defaults=True):
-    """An entry of `checks`. `spec.suite.SuiteCheck` describes the fields."""
+    """An entry of `checks`. `spec.checks.SuiteCheck` describes the fields."""
 
     url: str
     node: str | None = None
+    other_fields: str | None = None
+    """The remaining fields as JSON. They are copied into each experiment as written."""
+
+    @classmethod
+    def of(cls, fields: Mapping[str, Any]) -> Self:
+        """Return the settings for a valid entry."""
+        others = {key: value for key, value in fields.items() if key not in ("url", "node")}
+        return cls(fields["url"], fields.get("node"), json.dumps(others, separators=(",", ":")) if others else None)
+
+    def as_written(self) -> dict[str, Any]:
+        """Return the entry as a ChaosSuite has it."""
+        node = {} if self.node is None else {"node": self.node}
+        return {"url": self.url, **json.loads(self.other_fields or "{}"), **node}
+
+    @property
+    def is_audit(self) -> bool:
+        """Whether the check queues jobs and reads them back."""
+        return self.as_written().get("read") is not None
 
 
 class ServiceSettings(Record, frozen=True, omit_defaults=True):

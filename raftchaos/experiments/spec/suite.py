@@ -8,10 +8,10 @@ from msgspec import Meta
 from raftchaos.common import limits
 from raftchaos.common.schema.base import ONE_OR_MORE, UNIQUE_ITEMS, Constraint, Shorthand, SpecModel
 from raftchaos.common.schema.names import COMMAND_RULE, is_command
-from raftchaos.common.schema.secrets import SECRET, SECRET_URL
-from raftchaos.common.schema.values import Description, HttpToken, Name, RequestBody
-from raftchaos.common.schema.violations import InvalidValue, MissingField, Violation
+from raftchaos.common.schema.values import Description, Name
+from raftchaos.common.schema.violations import MissingField, Violation
 from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH
+from raftchaos.experiments.spec.checks import MAX_CHECKS, ServiceAudit, SuiteCheck
 from raftchaos.experiments.spec.schedule import ScheduleField
 from raftchaos.experiments.suite_plan import (
     DEFAULT_MAX_RESULT_AGE_DAYS,
@@ -25,9 +25,7 @@ from raftchaos.experiments.suites import MAX_KNOWN_PARTS, MAX_SUITE_EXPERIMENTS
 from raftchaos.faults.parameters.network_parameters import is_dns_name
 from raftchaos.probes.catalog.base import ProbeHeaders, Url
 from raftchaos.probes.spec.application import ApplicationSpec
-from raftchaos.probes.spec.write_audit import RECORD_PLACEHOLDER
 
-MAX_CHECKS: Final = 8
 _MAX_FAULT_SECONDS: Final = 3600
 
 
@@ -66,32 +64,6 @@ class KnownPart(SpecModel):
     dependency: Annotated[
         _Text | None, "Name of a server that the service calls; if omitted, the entry is the service itself."
     ] = None
-
-
-class SuiteCheck(SpecModel):
-    """A request that the system's users need."""
-
-    url: Annotated[Url, "URL that every planned cell requests. It must work before and after the faults."]
-    node: Annotated[
-        Name | None, "The node that requests it. A loopback URL needs one if the services run on different nodes."
-    ] = None
-
-
-class ServiceAudit(SpecModel):
-    """The requests that show whether a service loses jobs. Each of its cells queues one job a second."""
-
-    url: Annotated[Url, "URL of the request that queues a job. It or the body has {record}, the job's name."]
-    method: Annotated[HttpToken, "Method of that request; default GET."] = "GET"
-    headers: Annotated[ProbeHeaders | None, "Headers of that request, besides those of the application."] = None
-    body: Annotated[RequestBody | None, SECRET, "Body of that request."] = None
-    read: Annotated[
-        str, Meta(max_length=limits.MAX_PATH_LENGTH), SECRET_URL, "URL or path that shows the finished jobs."
-    ]
-
-    def validate(self) -> Violation | None:
-        if RECORD_PLACEHOLDER not in f"{self.url} {self.body}":
-            return InvalidValue(f"a url or a body with {RECORD_PLACEHOLDER}, which stands for the name of the job")
-        return None
 
 
 class ServiceInstance(SpecModel):
@@ -177,7 +149,9 @@ class SuiteSpec(SpecModel):
         "Side effects that the planned cells may have. restartService also restarts a service that any experiment of "
         "the suite has left broken.",
     ] = []
-    checks: Annotated[list[SuiteCheck], Meta(max_length=MAX_CHECKS), "The requests that the system's users need."] = []
+    checks: Annotated[
+        list[SuiteCheck], Meta(max_length=MAX_CHECKS), "The URLs and job audits by which all cells are judged."
+    ] = []
     outage_seconds: Annotated[_Seconds | None, "Length of the long outages, in seconds; default 65."] = None
     services: Annotated[
         Annotated[

@@ -10,8 +10,9 @@ lazy from zoneinfo import ZoneInfo
 from msgspec.structs import replace
 
 from raftchaos.common.records.record import to_plain
-from raftchaos.common.schema.secrets import SECRET_ARGUMENTS, SECRET_URL, redact_secrets
+from raftchaos.common.schema.secrets import SECRET_ARGUMENTS, redact_secrets
 from raftchaos.experiments.schedules import SuiteSchedule
+from raftchaos.experiments.spec.checks import SuiteCheck
 from raftchaos.experiments.spec.documents import API_VERSION
 from raftchaos.experiments.spec.schedule import ScheduleSpec
 from raftchaos.experiments.spec.suite import SkippedCells, SuiteService, SuiteSpec, split_command
@@ -31,7 +32,7 @@ def resolve_plan(spec: SuiteSpec, data: Mapping[str, Any], namespace: str | None
     return SuitePlan(
         services=services,
         allow=tuple(map(Consent, spec.allow)),
-        checks=tuple(CheckSettings(check.url, check.node) for check in spec.checks),
+        checks=tuple(map(_resolve_check, spec.checks, data.get("checks") or (), strict=True)),
         never=tuple(spec.never),
         skip=tuple(map(_resolve_selector, spec.skip)),
         accepted=tuple(map(_resolve_selector, spec.accepted)),
@@ -39,6 +40,10 @@ def resolve_plan(spec: SuiteSpec, data: Mapping[str, Any], namespace: str | None
         max_result_age_days=spec.max_result_age_days,
         namespace=namespace or "",
     )
+
+
+def _resolve_check(check: SuiteCheck, data: Mapping[str, Any]) -> CheckSettings:
+    return CheckSettings.of({**data, "node": check.node})
 
 
 def _resolve_service(name: str, service: SuiteService, data: Mapping[str, Any]) -> ServiceSettings:
@@ -79,7 +84,7 @@ def suite_document(saved: SavedSuite) -> dict[str, Any]:
         "windowSeconds": _whole(suite.window_seconds),
         "maxResultAgeDays": stored_fields.get("maxResultAgeDays"),
         "allow": [consent.value for consent in allowed] or None,
-        "checks": stored_fields.get("checks"),
+        "checks": [check.as_written() for check in plan.checks] or None,
         "outageSeconds": plan.outage_seconds,
         "services": None if plan.services is None else {each.name: service_fields(each) for each in plan.services},
         **{key: stored_fields.get(key) for key in ("never", "skip", "accepted")},
@@ -102,7 +107,7 @@ def service_fields(settings: ServiceSettings) -> dict[str, Any]:
 def without_credentials(suite: ResolvedSuite) -> ResolvedSuite:
     """Return a suite whose plan hides what the view of a task hides: queries, headers, forms and arguments."""
     plan = suite.plan
-    checks = tuple(replace(check, url=SECRET_URL.redact(check.url)) for check in plan.checks)
+    checks = tuple(CheckSettings.of(redact_secrets(SuiteCheck, check.as_written())) for check in plan.checks)
     services = None if plan.services is None else tuple(map(_redact_service, plan.services))
     return replace(suite, plan=replace(plan, checks=checks, services=services))
 

@@ -9,7 +9,8 @@ These modules lead from a suite and from what discovery has seen to documents, w
 - `literal_text` keeps the user's text in them from being read as expressions.
 - `service_restart` makes the experiment that restarts a service which another has left broken.
 - `left_out_events` says why a dependency does not get an event.
-- `cell_checks` adds the requests of the users, and `audit_load` those that show whether a worker loses jobs.
+- `user_requests` and `audit_load` turn checks, applications and audits into probes and loads. `cell_checks` chooses
+  those of a cell.
 - `estimate` says how long a cell will probably take.
 
 These check a suite:

@@ -12,7 +12,7 @@ from raftchaos.common.network.address import is_loopback
 from raftchaos.common.schema.errors import Origin, Problems
 from raftchaos.common.schema.violations import InvalidValue, Violation
 from raftchaos.experiments.cells import FaultKind
-from raftchaos.experiments.suite_plan import MAX_SUITE_CELLS, ServiceSettings
+from raftchaos.experiments.suite_plan import MAX_SUITE_CELLS, CheckSettings, ServiceSettings
 from raftchaos.experiments.suites import ResolvedSuite
 from raftchaos.experiments.validation.document import check_structure, resolve_documents
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS
@@ -22,23 +22,29 @@ _SAMPLE_DEPENDENCY: Final = "dependency"
 
 
 def check_settings(suite: ResolvedSuite, source: str) -> None:
-    """Raise `InvalidDocument` if the requests or the objectives of a service make no valid experiment.
+    """Raise `InvalidDocument` if a check, or the requests or the objectives of a service, make no valid experiment.
 
     That also refuses a credential in a header, which everybody who reads the suite would see.
     """
     problems = Problems()
+    for index, check in enumerate(suite.plan.checks):
+        for found, violation in _sample_problems(suite, ServiceSettings("service"), (check,)):
+            problems.add(Origin(source), ("spec", "checks", index), found, violation)
+    problems.raise_if_any()
     services = suite.plan.services or ()
     with_requests = [each for each in services if each.application or each.audit or each.objectives]
     for settings in with_requests or services[:1]:
-        for found, violation in _sample_problems(suite, settings):
+        for found, violation in _sample_problems(suite, settings, suite.plan.checks):
             problems.add(Origin(source), ("spec", "services", settings.name), found, violation)
     problems.raise_if_any()
 
 
-def _sample_problems(suite: ResolvedSuite, settings: ServiceSettings) -> list[tuple[str, Violation]]:
+def _sample_problems(
+    suite: ResolvedSuite, settings: ServiceSettings, checks: tuple[CheckSettings, ...]
+) -> list[tuple[str, Violation]]:
     """Return what is wrong with a long outage of the service, which is the event with the most probes."""
     sample = replace(settings, name="service", dependencies=(_SAMPLE_DEPENDENCY,), optional=())
-    plan = replace(suite.plan, services=(sample,), never=(), skip=(), accepted=())
+    plan = replace(suite.plan, services=(sample,), checks=checks, never=(), skip=(), accepted=())
     try:
         cells = suite_cells(replace(suite, experiments=(), plan=plan), {}, {})
     except UsageError:
@@ -47,7 +53,8 @@ def _sample_problems(suite: ResolvedSuite, settings: ServiceSettings) -> list[tu
     problems = Problems()
     if (document := check_structure(cell_document(outage), Origin(outage.name), problems)) is not None:
         resolve_documents([document], problems)
-    return [(problem.found, problem.violation) for problem in problems.recorded]
+    # A request has a hang probe too, with the same problems.
+    return list({problem.found: (problem.found, problem.violation) for problem in problems.recorded}.values())
 
 
 def check_cells(suite: ResolvedSuite, cells: Sequence[SuiteCell]) -> None:

@@ -17,6 +17,7 @@ from raftchaos.suites.planning.discovery_memory import SeenSystem
 from raftchaos.suites.planning.selection import Exclusions
 from raftchaos.suites.planning.service_plan import STEP_SECONDS, Dependency, ServicePlan
 from raftchaos.suites.planning.system_programs import is_system_program
+from raftchaos.suites.planning.user_requests import shared_requests
 
 
 def environments_of(nodes: Iterable[Node | NodeView]) -> dict[str, str]:
@@ -56,6 +57,7 @@ def plan_service(
         application=application,
         objectives=settings.objectives,
         checks=suite.checks,
+        shared_requests=shared_requests(name, suite, system, exclusions, environments),
         consents=frozenset((*suite.allow, *settings.allow)),
         instance_parameters=_decode(settings.instance),
         environments=environments,

@@ -139,7 +139,9 @@ def _with_other_targets(spec: Json, targets: Json) -> Json:
             probes.append(_without(probe, "from") if probe.get("from") == "targets" else probe)
     other_fields = _without(spec, "targetNodes", "targetPods")
     if "load" in spec:
-        other_fields["load"] = [_without(load, "from") for load in spec["load"]]
+        other_fields["load"] = [
+            _without(load, "from") if load.get("from") == "targets" else load for load in spec["load"]
+        ]
     return {"description": spec["description"], **targets, **other_fields, "steadyState": probes}
 
 

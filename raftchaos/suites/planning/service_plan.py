@@ -88,6 +88,22 @@ class Dependency(NamedTuple):
         return (Consent.CLOSE_DATABASE_CONNECTIONS,) if self.has_error_fault and not self.speaks_http else ()
 
 
+class UserRequests(NamedTuple):
+    """Entries of an experiment's `steadyState` and `load`."""
+
+    probes: Sequence[Json] = ()
+    loads: Sequence[Json] = ()
+
+
+class SharedRequests(NamedTuple):
+    """What the other services of a suite mean for the requests in the cells of one service."""
+
+    of_callers: UserRequests = UserRequests()
+    """The applications and audits of the services that call it, directly or through others. The nearest are first."""
+    label: str | None = None
+    """The name that tells its own requests from those of other services, or None if no other has any."""
+
+
 class ServicePlan(NamedTuple):
     """Everything that determines the experiments of a service."""
 
@@ -98,6 +114,7 @@ class ServicePlan(NamedTuple):
     objectives: Sequence[str] = ()
     checks: Sequence[CheckSettings] = ()
     """The requests that the users of the whole system need."""
+    shared_requests: SharedRequests = SharedRequests()
     consents: frozenset[Consent] = frozenset()
     instance_parameters: Json | None = None
     """The parameters with which an `http` probe reaches the instance on its own node, whichever that is."""
@@ -121,6 +138,12 @@ class ServicePlan(NamedTuple):
     def has_application(self) -> bool:
         """Whether there are requests to probe."""
         return self.application is not None
+
+    @property
+    def has_audit(self) -> bool:
+        """Whether the cells queue jobs, for the service itself, for one of its callers or for the whole suite."""
+        has_service_audit = self.audit_load is not None or bool(self.shared_requests.of_callers.loads)
+        return has_service_audit or any(check.is_audit for check in self.checks)
 
     @property
     def can_restart_service(self) -> bool:
@@ -149,7 +172,7 @@ class ServicePlan(NamedTuple):
     def lacks_traffic(self, dependency: Dependency) -> bool:
         """Return whether a link will be idle during the experiments. An audit gives work to a service without any."""
         may_wait_for_jobs = not self.service.listens or all(other.is_idle for other in self.dependencies)
-        return dependency.is_idle and not (self.audit_load is not None and may_wait_for_jobs)
+        return dependency.is_idle and not (self.has_audit and may_wait_for_jobs)
 
     def unconsented(self, bound_services: Sequence[str]) -> list[str]:
         """Return those of the services that go down with a restart which may not be restarted."""
