@@ -102,6 +102,8 @@ class CellFinding(StrEnum):
     """No fault was injected, because the service responded correctly, but too slowly."""
     MAY_HAVE_STOPPED = "mayHaveStopped"
     """Some work or a process has not come back, which may or may not be due to the fault."""
+    WORK_NOT_SEEN = "workNotSeen"
+    """Some traffic has not come back, and nothing else is wrong. That is only a suspicion, which a restart can test."""
     DEPENDENCY_STAYED_DOWN = "dependencyStayedDown"
     """The dependency was restarted, and was not seen to come back."""
     NOT_OBSERVED = "notObserved"
@@ -115,6 +117,7 @@ _FINDINGS_WITHOUT_RESULT: Final = frozenset(
     {
         CellFinding.INCONCLUSIVE,
         CellFinding.MAY_HAVE_STOPPED,
+        CellFinding.WORK_NOT_SEEN,
         CellFinding.DEPENDENCY_STAYED_DOWN,
         CellFinding.UNHEALTHY_BEFORE,
         CellFinding.SLOW_BEFORE,
@@ -161,6 +164,25 @@ _HARM_OF_FINDINGS: Final[Mapping[CellFinding | None, Harm]] = {
     CellFinding.STUCK_UNDER_FAULT: Harm.STUCK_UNDER_FAULT,
     CellFinding.RECOVERED_LATE: Harm.RECOVERED_LATE,
 }
+
+
+class RestartEffect(StrEnum):
+    """What a suite run has achieved by restarting a service after a cell."""
+
+    CURED = "cured"
+    """The harm has ended, so this service was the broken one."""
+    WORK_RETURNED = "workReturned"
+    """The traffic that was only suspected to have stopped has come back, so the cell has failed."""
+    WORK_NOT_BACK = "workNotBack"
+    """The users are well, but the traffic that was missing has not come back."""
+    STILL_HARMED = "stillHarmed"
+    UNKNOWN = "unknown"
+    """The restart was interrupted, or did not take place."""
+
+    @property
+    def are_users_well(self) -> bool:
+        """Whether the system is fit for the next experiment."""
+        return self not in (RestartEffect.STILL_HARMED, RestartEffect.UNKNOWN)
 
 
 class PastResult(ApiObject, frozen=True):
@@ -236,6 +258,15 @@ class CellJudgment(ApiObject, frozen=True, kw_only=True):
     """For a long outage, the time for which the dependency has refused connections."""
     figures: CellFigures | None = None
     weakening: Weakening | None = None
+    blamed_caller: str | None = None
+    """The caller that was broken or suspected at the end, if that was not the tested service."""
+    restart_effect: RestartEffect | None = None
+    """The effect of the last restart that has followed the experiment, if any has."""
+
+    @property
+    def blamed_service(self) -> str:
+        """The service that a finding about the end of the experiment concerns."""
+        return self.blamed_caller or self.position.service
 
     @property
     def is_weaker(self) -> bool:
@@ -249,7 +280,9 @@ class CellJudgment(ApiObject, frozen=True, kw_only=True):
 
     @property
     def is_service_broken(self) -> bool:
-        """Whether the service was or may have been broken at the end, so that no other experiment should follow."""
+        """Whether a service was or may have been left broken, so that no other experiment should follow."""
+        if self.restart_effect is not None and self.restart_effect.are_users_well:
+            return False
         return self.finding in (CellFinding.STAYED_BROKEN, CellFinding.MAY_HAVE_STOPPED, CellFinding.UNHEALTHY_BEFORE)
 
     @property
@@ -257,7 +290,7 @@ class CellJudgment(ApiObject, frozen=True, kw_only=True):
         """The service or the dependency that may have been broken at the end, if any."""
         if self.finding is CellFinding.DEPENDENCY_STAYED_DOWN:
             return self.position.dependency or self.position.service
-        return self.position.service if self.is_service_broken else None
+        return self.blamed_service if self.is_service_broken else None
 
     @property
     def is_applicable(self) -> bool:
