@@ -76,7 +76,7 @@ def _shows_lasting_failure(reason: BaseReason, *, is_healthy_again: bool) -> boo
 
 
 def _tested_services(experiment: ResolvedOrchestration) -> set[str]:
-    watched = {probe.watched_service for probe in experiment.steady_state if probe.watched_service}
+    watched = {probe.watched_service for probe in experiment.tested_probes if probe.watched_service}
     return watched if experiment.cell is None else {experiment.cell.service, *watched}
 
 
