@@ -25,7 +25,6 @@ from raftchaos.common.records.record import from_plain, pack
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.faults.observation.instances import Observation
-from raftchaos.faults.traffic import Selection
 from raftchaos.measurements.call_log import RequestPeriod
 from raftchaos.measurements.probe_failures import (
     HealthScoreTooLow,
@@ -37,6 +36,7 @@ from raftchaos.measurements.probe_failures import (
 )
 from raftchaos.measurements.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketArrivals, BucketClock
 from raftchaos.node.agent.call_timing import CallTimingSampler
+from raftchaos.node.agent.observations import assigned_observation
 from raftchaos.node.agent.refused_calls import RefusedCalls
 from raftchaos.node.agent.service_baselines import ServiceBaselines, WatchingProbe
 from raftchaos.node.context import PeerContext
@@ -424,7 +424,8 @@ class SampleReporter:
                     self._health_thresholds[task_id, index] = from_plain(probe.expect, health.HealthExpected).above
                 elif probe.type == service.PROBE.type:
                     key = f"{task_id}/{index}"
-                    self._service_probes[key] = _watching_probe(key, probe, task)
+                    observation = assigned_observation(probe, task, self._peer.name, state.nodes)
+                    self._service_probes[key] = _watching_probe(key, observation, task)
                     self._probe_sources[key] = task_id, ProbeSource(index)
                 else:
                     probes[f"{task_id}/{index}"] = probe
@@ -510,27 +511,13 @@ def _activity_bytes_of(task_sample: TaskSample) -> int:
     return 0 if activity is None else len(pack(activity))
 
 
-def _watching_probe(key: str, probe: ResolvedProbe, task: Task) -> WatchingProbe:
+def _watching_probe(key: str, observation: Observation, task: Task) -> WatchingProbe:
     cell = task.orchestration.cell
     return WatchingProbe(
         key=key,
-        observation=_observation_of(probe, task),
+        observation=observation,
         run_started_ms=None if cell is None else cell.run_started_ms,
         has_task_started=task.started_ms > 0,
-    )
-
-
-def _observation_of(probe: ResolvedProbe, task: Task) -> Observation:
-    experiment = task.orchestration
-    parameters = from_plain(probe.parameters, service.ServiceParameters)
-    pods = [pod for step in experiment.steps if parameters.service in step.services for pod in step.pods]
-    return Observation(
-        selection=Selection(
-            parameters.service, parameters.dependency, parameters.external_host, experiment.environment
-        ),
-        step=experiment.steps_for_nodes[0],
-        pods=tuple(dict.fromkeys(pods)),
-        kubernetes_namespace=experiment.namespace,
     )
 
 

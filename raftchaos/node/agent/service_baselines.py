@@ -87,5 +87,9 @@ def _continues(probe: WatchingProbe, earlier: WatchingProbe) -> bool:
     """Return whether two probes of one run watch the same link. Between two runs, the service may have been changed."""
     new = probe.observation
     old = earlier.observation
-    is_same_place = (new.kubernetes_namespace, new.pods) == (old.kubernetes_namespace, old.pods)
+    is_same_place = (new.kubernetes_namespace, new.pods, new.watcher) == (
+        old.kubernetes_namespace,
+        old.pods,
+        old.watcher,
+    )
     return probe.run_started_ms == earlier.run_started_ms and is_same_place and new.selection == old.selection
