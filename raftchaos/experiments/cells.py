@@ -28,6 +28,8 @@ class FaultKind(StrEnum):
     """The long outage."""
     RESTART = "restart"
     FAILOVER = "failover"
+    REPLICA_DOWN = "replica-down"
+    """One of several instances of the dependency is down or frozen, and the service must go on with the others."""
     NEW_ADDRESS = "new-address"
     DNS_FAILURE = "dns-failure"
     """All lookups of the service fail. It has one such cell, at the first dependency whose name it looks up."""

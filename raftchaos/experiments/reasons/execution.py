@@ -154,7 +154,7 @@ class NoOpenConnection(BaseReason, frozen=True):
     step: str
 
 
-ClientHabit = Literal["encrypts", "onlyListens", "onlyReads", "looksUpNothing"]
+ClientHabit = Literal["encrypts", "onlyListens", "onlyReads", "looksUpNothing", "requiresTls", "needsNoLink"]
 
 
 class ErrorsDoNotApply(BaseReason, frozen=True):
@@ -177,6 +177,13 @@ class FaultMissedService(BaseReason, frozen=True):
     fault: str
     step: str
     cause: MissedBecause
+
+
+class InstanceMayBeNeeded(BaseReason, frozen=True):
+    """The service did not go on without one instance of a dependency, but no other may be able to replace that."""
+
+    dependency: str
+    step: str
 
 
 class DependencyNotUsed(BaseReason, frozen=True):
@@ -222,6 +229,7 @@ MissingEvidence = (
     | NoOpenConnection
     | ErrorsDoNotApply
     | FaultMissedService
+    | InstanceMayBeNeeded
     | RequestsNotReached
 )
 """Any reason why an experiment did not test what it was meant to test."""

@@ -21,6 +21,11 @@ def list_connections(namespaces: Iterable[netns.NetNamespace]) -> dict[int, list
     return connections
 
 
+def is_quiet(connection: sock_diag.TcpSocket, watched_seconds: float) -> bool:
+    """Return whether a connection has carried no data during a watch."""
+    return 0 < watched_seconds <= connection.idle_seconds
+
+
 def is_idle(connection: sock_diag.TcpSocket, watched_seconds: float) -> bool:
     """Return whether a connection has carried no data lately. One that waits for an answer is not idle."""
     return connection.idle_seconds >= max(watched_seconds, MIN_IDLE_SECONDS)

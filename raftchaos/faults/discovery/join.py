@@ -13,7 +13,8 @@ from typing import Final, NamedTuple
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.schema.api_body import MissingNode
 from raftchaos.faults.discovery import releases
-from raftchaos.faults.discovery.link_protocol import name_protocol
+from raftchaos.faults.discovery.instance_choice import find_choice
+from raftchaos.faults.discovery.link_protocol import is_encrypted, name_protocol
 from raftchaos.faults.results.inventory import (
     OWN_SERVICE,
     AddressTranslation,
@@ -99,9 +100,10 @@ def join_inventories(
                     kind = None if visible_server.is_host_name else visible_server.kind
                     link_key = (client, visible_server.name, kind, visible_server.port, server.proxy)
                     calls_by_link[link_key].append(_ResolvedCall(network.node, call, visible_server))
-    links = [_describe_link(client, calls) for (client, *_), calls in calls_by_link.items()]
+    services = _describe_services(networks, {client for client, *_ in calls_by_link})
+    by_name = {service.name: service for service in services}
+    links = [_describe_link(client, calls, by_name) for (client, *_), calls in calls_by_link.items()]
     links.sort(key=lambda link: (link.service is None, link.service, link.dependency, link.port))
-    services = _describe_services(networks, {link.service for link in links})
     return ServiceMap(
         watched_seconds=min((inventory.watched_seconds for inventory in inventories.values()), default=0.0),
         services=services,
@@ -334,7 +336,9 @@ def _seen_from_node(node: str, server: _Server, dialed: TcpAddress, environments
     return server._replace(name=str(dialed), kind=DependencyKind.EXTERNAL, port=dialed.port)
 
 
-def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) -> ServiceLink:
+def _describe_link(
+    client: str | None, resolved_calls: Sequence[_ResolvedCall], services: Mapping[str, MappedService]
+) -> ServiceLink:
     servers = [resolved.server for resolved in resolved_calls]
     # A call to a load balancer is listed once for each server behind it.
     calls = {(resolved.node, resolved.call) for resolved in resolved_calls}
@@ -343,6 +347,8 @@ def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) 
     if server.is_host_name:
         addresses.update(address for _, call in calls for address in call.other_addresses)
     protocol = name_protocol([call for _, call in calls], server.product, server.port, is_one_host=server.is_host_name)
+    known_server = services.get(server.name) if server.kind is DependencyKind.SERVICE else None
+    instance_count, choice = find_choice(calls, known_server, server.product, server.port)
     return ServiceLink(
         service=client,
         nodes=tuple(sorted({node for node, _ in calls})),
@@ -357,6 +363,11 @@ def _describe_link(client: str | None, resolved_calls: Sequence[_ResolvedCall]) 
         new_connections=sum(call.new_connections for _, call in calls),
         brief_connections=sum(call.brief_connections for _, call in calls),
         idle_connections=sum(call.idle_connections for _, call in calls),
+        quiet_connections=sum(call.quiet_connections for _, call in calls),
+        is_encrypted=is_encrypted([call for _, call in calls]),
+        instance_count=instance_count,
+        instance_choice=choice,
+        name_server_count=max(call.name_server_count for _, call in calls),
         proxy=server.proxy,
         host_names=tuple(sorted({call.host_name for _, call in calls if call.host_name})),
     )

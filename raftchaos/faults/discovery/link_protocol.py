@@ -35,13 +35,13 @@ def name_protocol(
         is_one_host: Whether the calls' addresses are those of one host name.
     """
     shown = {protocol for call in calls for protocol in call.protocols}
-    is_encrypted = WireProtocol.TLS in shown
+    has_tls = WireProtocol.TLS in shown
     shown.discard(WireProtocol.TLS)
     if WireProtocol.GRPC in shown:
         shown.discard(WireProtocol.HTTP2)
     if not shown:
         guess = likely_protocol(product, port)
-        if guess is not None and is_encrypted and guess not in _PROTOCOLS_THAT_INCLUDE_TLS:
+        if guess is not None and has_tls and guess not in _PROTOCOLS_THAT_INCLUDE_TLS:
             guess += "+tls"
         return LinkProtocol(guess, is_guess=guess is not None)
     if len(shown) > 1:
@@ -54,6 +54,12 @@ def name_protocol(
         if any(call.destination not in http_addresses for call in calls):
             return LinkProtocol(None)
     return LinkProtocol(protocol.value)
+
+
+def is_encrypted(calls: Collection[OutboundCall]) -> bool:
+    """Return whether some calls have shown a protocol, and all of those have shown TLS."""
+    shown = [call.protocols for call in calls if call.protocols]
+    return bool(shown) and all(WireProtocol.TLS in protocols for protocols in shown)
 
 
 def likely_protocol(product: str | None, port: int) -> str | None:

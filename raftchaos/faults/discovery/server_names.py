@@ -61,13 +61,13 @@ def name_servers(
     named: dict[OutboundCall, OutboundCall] = {}
     unnamed: dict[tuple[int, str], list[OutboundCall]] = defaultdict(list)
     for call in inventory.calls:
-        if call.destination.is_loopback or call.destination.host in inner_hosts or call.service == OWN_SERVICE:
+        if call.destination.is_loopback or call.service == OWN_SERVICE:
             continue
+        is_inner = call.destination.host in inner_hosts
         if call.host_name is not None:
-            named[call] = _with_addresses(
-                call, call.host_name, lookups.hosts_of(call.namespace, call.host_name), history
-            )
-        elif call.service is not None:
+            hosts = lookups.hosts_of(call.namespace, call.host_name)
+            named[call] = _with_addresses(call, call.host_name, hosts, None if is_inner else history)
+        elif call.service is not None and not is_inner:
             unnamed[call.namespace, call.service].append(call)
     pids_by_service = {(service.namespace, service.name): service.pids for service in inventory.services}
     resolutions: dict[tuple[int, service_dns.ResolverSettings, str], Resolution | None] = {}
@@ -93,7 +93,23 @@ def name_servers(
 
     for completed in map_within(_TIMEOUT_SECONDS, name_calls_of, unnamed, thread_count=_THREAD_COUNT).values():
         named |= completed
-    return tuple(named.get(call, call) for call in inventory.calls)
+    return _with_name_server_counts([named.get(call, call) for call in inventory.calls], pids_by_service)
+
+
+def _with_name_server_counts(
+    calls: Sequence[OutboundCall], pids_by_service: Mapping[tuple[int, str], Sequence[int]]
+) -> tuple[OutboundCall, ...]:
+    """Return the calls. Those that followed a lookup get the number of their client's name servers."""
+
+    def count_name_servers(service: tuple[int, str]) -> int:
+        pid = service_dns.choose_process(pids_by_service.get(service, ()))
+        return 0 if pid is None else len(service_dns.read_name_servers(pid))
+
+    clients = {call: (call.namespace, call.service) for call in calls if call.host_name and call.service}
+    counts = map_within(_TIMEOUT_SECONDS, count_name_servers, set(clients.values()), thread_count=_THREAD_COUNT)
+    return tuple(
+        replace(call, name_server_count=counts.get(clients[call], 0)) if call in clients else call for call in calls
+    )
 
 
 def infer_name(
@@ -175,9 +191,10 @@ def _read_environment(pid: int) -> list[str]:
     return sorted(variables)
 
 
-def _with_addresses(call: OutboundCall, name: str, hosts: Iterable[str], history: NameHistory) -> OutboundCall:
-    """Return a call with the addresses of its server's name, and record them."""
+def _with_addresses(call: OutboundCall, name: str, hosts: Iterable[str], history: NameHistory | None) -> OutboundCall:
+    """Return a call with the addresses of its server's name, and record them if there is a history."""
     addresses = sorted(TcpAddress(host, call.destination.port) for host in hosts)
-    history.record(call.namespace, name, [*addresses, call.destination], call.service)
+    if history is not None:
+        history.record(call.namespace, name, [*addresses, call.destination], call.service)
     others = [address for address in addresses if address != call.destination]
     return replace(call, other_addresses=tuple(others[:_MAX_LISTED_ADDRESSES]))

@@ -160,6 +160,11 @@ def parse_resolver_settings(text: str) -> ResolverSettings:
     )
 
 
+def read_name_servers(pid: int) -> list[IPv4Address | IPv6Address]:
+    """Return the distinct name servers of a process, in the order in which it asks them."""
+    return list(dict.fromkeys(parse_resolver_settings(_read_file(pid, "/etc/resolv.conf")).servers))
+
+
 def read_resolver_settings(pid: int, name: str) -> ResolverSettings:
     """Return how a process asks DNS. Raises `Refused` if its lookups of the name would not use DNS over UDP."""
     settings = parse_resolver_settings(_read_file(pid, "/etc/resolv.conf"))

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from raftchaos.common.network.socket_table import ClientSocket, read_socket_table
 from raftchaos.common.network.tcp_address import TcpAddress
-from raftchaos.faults.discovery.connection_use import LASTING_SECONDS, is_idle, list_connections
+from raftchaos.faults.discovery.connection_use import LASTING_SECONDS, is_idle, is_quiet, list_connections
 from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.discovery.inventory import NamespaceSnapshot, NodeReader, ServiceProcess, add_sockets
 from raftchaos.faults.discovery.lookup_observer import LookupObserver
@@ -177,14 +177,6 @@ class _Watch:
         earlier_sockets = (self._earlier_sockets or {}).get(namespace)
         return earlier_sockets is not None and client.inode not in earlier_sockets
 
-    def _find_idle_sockets(self) -> set[int]:
-        return {
-            connection.inode
-            for connections in list_connections(self._observed).values()
-            for connection in connections
-            if is_idle(connection, self._seconds)
-        }
-
     def _snapshot(self) -> dict[int, NamespaceSnapshot]:
         self._reader.update_containers(self._containers.read())
         namespaces = self._reader.read_namespaces()
@@ -214,7 +206,10 @@ class _Watch:
         open_connections = Counter[_Call]()
         brief_connections = Counter[_Call]()
         idle_connections = Counter[_Call]()
-        idle_sockets = self._find_idle_sockets()
+        quiet_connections = Counter[_Call]()
+        sockets = [each for connections in list_connections(self._observed).values() for each in connections]
+        idle_sockets = {each.inode for each in sockets if is_idle(each, self._seconds)}
+        quiet_sockets = {each.inode for each in sockets if is_quiet(each, self._seconds)}
         open_ports: dict[_Call, set[int]] = defaultdict(set)
         holders: dict[_Call, int] = {}
         for inode, namespace in namespaces.items():
@@ -223,6 +218,7 @@ class _Watch:
                 open_connections[call] += 1
                 brief_connections[call] += self._is_brief(inode, client)
                 idle_connections[call] += client.inode in idle_sockets
+                quiet_connections[call] += client.inode in quiet_sockets
                 open_ports[call].add(client.source_port)
                 if owner := namespace.owners.get(client.inode):
                     holders[call] = owner.pid
@@ -252,6 +248,7 @@ class _Watch:
                     new_connections=self._new_connections[call],
                     brief_connections=brief_connections[call],
                     idle_connections=idle_connections[call],
+                    quiet_connections=quiet_connections[call],
                     protocols=tuple(sorted(protocols[call])),
                     host_name=host_names.get(call),
                 )

@@ -142,6 +142,8 @@ class OutboundCall(ApiObject, frozen=True, kw_only=True):
     """Those of the open connections that were seen to be only a few seconds old."""
     idle_connections: int = 0
     """Those of the open connections that were seen to carry no data during the watch, nor shortly before."""
+    quiet_connections: int = 0
+    """Those of the open connections that were seen to carry no data during the watch."""
     protocols: tuple[WireProtocol, ...] = ()
     """The protocols in which the server was seen to respond during the watch."""
     host_name: str | None = None
@@ -150,6 +152,8 @@ class OutboundCall(ApiObject, frozen=True, kw_only=True):
     """The name by which the client knows the server, if it was not seen to look that up."""
     other_addresses: tuple[TcpAddress, ...] = ()
     """The other addresses of either name."""
+    name_server_count: int = 0
+    """The number of servers in the client's /etc/resolv.conf, if it has looked up `host_name`."""
 
     @property
     def has_lasting_connections(self) -> bool:

@@ -62,6 +62,17 @@ class DependencyKind(StrEnum):
     """Its address belongs to a node, but no process listens there."""
 
 
+class InstanceChoice(StrEnum):
+    """The evidence that a client knows several instances of its dependency."""
+
+    CALLS = "calls"
+    """It has called several. They may be replicas or shards."""
+    NAME = "name"
+    """The one name that it dials has several addresses."""
+    QUORUM = "quorum"
+    """They are a group such as etcd or Sentinel, whose clients are meant to know all members and to ask any."""
+
+
 class ServiceLink(ApiObject, frozen=True, kw_only=True):
     """The calls from one service to one port of a dependency."""
 
@@ -93,6 +104,16 @@ class ServiceLink(ApiObject, frozen=True, kw_only=True):
     """The names that the clients were seen to look up in DNS, and that gave these addresses."""
     is_protocol_guessed: bool = False
     """Whether `protocol` comes from the server's program or port. It ends in +tls if TLS was seen to wrap it."""
+    is_encrypted: bool = False
+    """Whether all responses that showed a protocol were under TLS."""
+    quiet_connections: int = 0
+    """Those of the open connections that were seen to carry no data during the watch."""
+    instance_count: int = 1
+    """The instances or addresses of the dependency that a client can dial. A virtual address counts as one."""
+    instance_choice: InstanceChoice | None = None
+    """How the clients are known to have a choice among those, if they are."""
+    name_server_count: int = 0
+    """The most name servers that a client has, if one was seen to look up the dependency."""
 
     @property
     def has_lasting_connections(self) -> bool:
@@ -103,6 +124,11 @@ class ServiceLink(ApiObject, frozen=True, kw_only=True):
     def is_idle(self) -> bool:
         """Whether the clients were seen neither to connect nor to use their open connections."""
         return not self.new_connections and 0 < self.open_connections <= self.idle_connections
+
+    @property
+    def is_quiet(self) -> bool:
+        """Whether the same holds for the watch alone, as for a link that was last used when the service connected."""
+        return not self.new_connections and 0 < self.open_connections <= self.quiet_connections
 
 
 class WatchedNode(ApiObject, frozen=True, kw_only=True):

@@ -40,6 +40,7 @@ _FILE_NUMBERS: Final = {
     FaultKind.ERRORS: 3,
     FaultKind.RESTART: 5,
     FaultKind.FAILOVER: 6,
+    FaultKind.REPLICA_DOWN: 6,
     FaultKind.NEW_ADDRESS: 7,
     FaultKind.DNS_FAILURE: 8,
     FaultKind.START_DURING_OUTAGE: 9,
