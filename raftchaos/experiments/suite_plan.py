@@ -33,6 +33,7 @@ class CellEvent(StrEnum):
     LONG_OUTAGE = "long outage"
     RESTART = "restart"
     FAILOVER = "failover"
+    REPLICA_DOWN = "replica down"
     NEW_ADDRESS = "new address"
     DNS_FAILS = "DNS fails"
     START_DURING_OUTAGE = "start during outage"
@@ -46,6 +47,7 @@ EVENTS_OF_FAULTS: Final[Mapping[str, CellEvent]] = {
     FaultKind.DOWN: CellEvent.LONG_OUTAGE,
     FaultKind.RESTART: CellEvent.RESTART,
     FaultKind.FAILOVER: CellEvent.FAILOVER,
+    FaultKind.REPLICA_DOWN: CellEvent.REPLICA_DOWN,
     FaultKind.NEW_ADDRESS: CellEvent.NEW_ADDRESS,
     FaultKind.DNS_FAILURE: CellEvent.DNS_FAILS,
     FaultKind.START_DURING_OUTAGE: CellEvent.START_DURING_OUTAGE,

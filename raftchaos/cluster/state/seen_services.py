@@ -10,6 +10,7 @@ from typing import Final
 from raftchaos.common.records.record import Count, Record
 from raftchaos.experiments.suite_plan import ServiceName
 from raftchaos.faults.results.inventory import ServiceKind
+from raftchaos.faults.results.service_map import InstanceChoice
 
 MAX_SEEN_BYTES: Final = 2 * 1024 * 1024
 """The encoded size beyond which the services that were seen longest ago are forgotten. It holds 10,000 links."""
@@ -33,6 +34,13 @@ class SeenLink(Record, frozen=True, omit_defaults=True):
     host_name: str | None = None
     addresses: tuple[str, ...] = ()
     """For a dependency without a peer, the latest addresses that were dialed, as HOST:PORT."""
+    is_quiet: bool = False
+    """Whether its connections carried no traffic during any watch, although they may have shortly before."""
+    is_encrypted: bool = False
+    instance_count: Count = 1
+    """The instances or addresses of the dependency that the service could dial at the latest watch."""
+    instance_choice: InstanceChoice | None = None
+    name_server_count: Count = 0
 
 
 class SeenService(Record, frozen=True, omit_defaults=True):

@@ -156,6 +156,11 @@ def _seen_link(name: str, links: Sequence[ServiceLink], day: int) -> SeenLink:
         is_idle=all(link.is_idle for link in links),
         host_name=min((host_name for link in links for host_name in link.host_names), default=None),
         addresses=tuple(addresses[:_MAX_ADDRESSES]),
+        is_quiet=all(link.is_quiet for link in links),
+        is_encrypted=main_link.is_encrypted,
+        instance_count=main_link.instance_count,
+        instance_choice=main_link.instance_choice,
+        name_server_count=max(link.name_server_count for link in links),
     )
 
 
@@ -172,6 +177,10 @@ def _merge_link(earlier: SeenLink | None, link: SeenLink) -> SeenLink:
         speaks_http=protocol_source.speaks_http,
         has_lasting_connections=link.has_lasting_connections or earlier.has_lasting_connections,
         is_idle=link.is_idle and earlier.is_idle,
+        is_quiet=link.is_quiet and (earlier.is_quiet or earlier.is_idle),
+        is_encrypted=protocol_source.is_encrypted,
+        instance_choice=link.instance_choice or earlier.instance_choice,
+        name_server_count=link.name_server_count or earlier.name_server_count,
         host_name=link.host_name or earlier.host_name,
         addresses=tuple(sorted(addresses[:_MAX_ADDRESSES])),
     )

@@ -660,9 +660,16 @@ def _missing_evidence(reason: execution.MissingEvidence, plain: bool) -> str:  #
                 "onlyReads": "wrote nothing on its old connections meanwhile",
                 "looksUpNothing": "itself sent no query to a name server meanwhile",
                 "hasNoConnection": "had no connection open at its start",
+                "requiresTls": "accepts no unencrypted connection, so its handling of errors is untested",
+                "needsNoLink": "did not call the dependency, even when its other connections were closed",
             }[habit]
-            result = "does not apply" if habit == "onlyListens" else "affected nothing"
+            result = "does not apply" if habit in ("onlyListens", "requiresTls", "needsNoLink") else "affected nothing"
             return f"{fault} of the step {_quoted(step)} {result}, because the service {behavior}"
+        case execution.InstanceMayBeNeeded(dependency, step):
+            return (
+                f"the service did not go on without one instance of {dependency} in the step {_quoted(step)}: "
+                "if another could have replaced it, that is a defect, and otherwise skip this event"
+            )
         case execution.DependencyStayedDown(dependency, step):
             return (
                 f"{dependency} was not back when the step {_quoted(step)} ended, so the service's recovery was not "
