@@ -16,7 +16,7 @@ class ServiceResult(StrEnum):
     """The outcome for a service under the faults of a task. Whether that fails the task is a separate matter."""
 
     SURVIVED = "survived"
-    """Requests met the faults, and the statuses and times of their responses were no worse than before."""
+    """Requests met the faults, and the statuses, times and sizes of their responses were no worse than before."""
     DEGRADED = "degraded"
     """Answers failed or were late, or the service was restarted, or it does without the dependency."""
     RESUMED = "resumed"
@@ -36,6 +36,8 @@ class ServiceCause(StrEnum):
     """`count` of `total` requests for the route `subject` failed."""
     ANSWERS_LATE = "answersLate"
     """`count` of `total` requests for the route `subject` were late, by up to `duration_ms`."""
+    CONTENT_LOST = "contentLost"
+    """`count` of `total` successful responses for the route or check `subject` were far smaller than any before."""
     REQUESTS_HUNG = "requestsHung"
     """A request for the route `subject` waited for `duration_ms` while the dependency was silent."""
     UNRELATED_ROUTE_SUFFERED = "unrelatedRouteSuffered"
@@ -48,11 +50,22 @@ class ServiceCause(StrEnum):
     """The process `subject` exited, and `count` clients were cut off or refused. Without a `step`, a switch did it."""
     RECOVERED_LATE = "recoveredLate"
     """The service recovered only after `duration_ms`."""
+    LEAKED_CONNECTIONS = "leakedConnections"
+    """The service held `count` connections, and more after each outage. `subject` lists those numbers, with commas.
+
+    `total` is the port of their server, or 0 for the dependency.
+    """
+    LEAKED_THREADS = "leakedThreads"
+    """The service had `count` threads, and after the outages the numbers in `subject`."""
+    LEAKED_DESCRIPTORS = "leakedDescriptors"
+    """The service had `count` descriptors besides its connections, and after the outages the numbers in `subject`."""
 
     EXITED = "exited"
     """The process `subject` exited, and was not replaced by one that lasted."""
     STILL_FAILING = "stillFailing"
     """`count` of the last `total` requests for the route `subject` failed or were late."""
+    CONTENT_STILL_LOST = "contentStillLost"
+    """`count` of the last `total` responses for the route or check `subject` were far smaller than any before."""
     WORK_STOPPED = "workStopped"
     """A steady kind of message was silent for `duration_ms`, although the service is connected or tries to connect."""
     NOT_RECONNECTED = "notReconnected"

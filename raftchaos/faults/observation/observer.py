@@ -114,6 +114,8 @@ class InstanceObserver:
             instance=self._label,
             background_calls=traffic.background_calls,
             uptime_ms=processes.uptime_ms,
+            descriptors=processes.descriptors,
+            threads=processes.threads,
         )
 
     def close(self) -> None:

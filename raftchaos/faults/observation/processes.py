@@ -5,9 +5,10 @@ import os
 import socket
 import struct
 import time
-from collections.abc import Mapping, Set
+from collections.abc import Callable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from functools import partial
+from itertools import islice
 from typing import Final, NamedTuple
 
 from raftchaos.faults.discovery.naming import program_name
@@ -19,6 +20,9 @@ from raftchaos.faults.selection.follower import is_running
 from raftchaos.probes.results.service_activity import LASTING_PROCESS_MS, MAX_PROCESS_EVENTS, ProcessEvent
 
 _MAX_PROCESSES: Final = 4_096
+_MAX_COUNTED_PROCESSES: Final = 256
+_MAX_LISTED_DESCRIPTORS: Final = 10_000
+"""The descriptors and threads of a larger service are not counted, since that is done each second."""
 _MAX_EVENTS_PER_READING: Final = 5_000
 """This bounds the work on a host that starts very many processes. Some statuses then stay unknown."""
 
@@ -117,6 +121,8 @@ class ProcessReport(NamedTuple):
     started: tuple[ProcessEvent, ...]
     ended: tuple[ProcessEvent, ...]
     uptime_ms: int | None
+    descriptors: int | None
+    threads: int | None
 
 
 class ProcessTracker:
@@ -165,15 +171,19 @@ class ProcessTracker:
     def report(self) -> ProcessReport:
         """Return the state at the last update, and the changes since the previous report."""
         now = _now()
+        lasting = [process for process in self._running.values() if process.age_ms(now) >= LASTING_PROCESS_MS]
+        own_pids = [process.pid for process in lasting if not process.is_visitor]
         report = ProcessReport(
             total_count=len(self._running),
-            lasting_count=sum(process.age_ms(now) >= LASTING_PROCESS_MS for process in self._running.values()),
+            lasting_count=len(lasting),
             started=tuple(ProcessEvent(process.name, process.is_main) for process in self._started),
             ended=tuple(
                 ProcessEvent(process.name, process.is_main, process.age_ms(now), process.status)
                 for process in self._ended
             ),
             uptime_ms=max((process.age_ms(now) for process in self._running.values()), default=None),
+            descriptors=_sum_counts(count_descriptors, own_pids),
+            threads=_sum_counts(count_threads, own_pids),
         )
         self._started = []
         self._ended = []
@@ -203,6 +213,33 @@ class ProcessTracker:
             return False
         cgroups = read_cgroup_file(status.pid)
         return any(process.is_main and read_cgroup_file(pid) == cgroups for pid, process in self._running.items())
+
+
+def _sum_counts(count: Callable[[int], int], pids: Sequence[int]) -> int | None:
+    """Return the sum over some processes, or None if one of them has just ended, or if they are too many."""
+    if not 0 < len(pids) <= _MAX_COUNTED_PROCESSES:
+        return None
+    try:
+        return sum(map(count, pids))
+    except OSError, OverflowError:
+        return None
+
+
+def count_descriptors(pid: int) -> int:
+    """Return the number of a process's open file descriptors. Raises `OSError`, or `OverflowError` for too many."""
+    # Since Linux 6.2, that is the size of the directory.
+    if size := os.stat(f"/proc/{pid}/fd").st_size:
+        return size
+    with os.scandir(f"/proc/{pid}/fd") as entries:
+        count = sum(1 for _ in islice(entries, _MAX_LISTED_DESCRIPTORS))
+    if count == _MAX_LISTED_DESCRIPTORS:
+        raise OverflowError(f"the process {pid} has too many descriptors to list")
+    return count
+
+
+def count_threads(pid: int) -> int:
+    """Return the number of a process's threads. Raises `OSError`."""
+    return os.stat(f"/proc/{pid}/task").st_nlink - 2  # A directory has two links, and one for each subdirectory.
 
 
 def _most_important(processes: list[_Process]) -> list[_Process]:

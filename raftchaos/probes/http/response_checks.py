@@ -63,6 +63,7 @@ class ResponseChecker:
         self.baseline: ResponseBaseline | None = None
         """The baseline of the experiment, or None while it is being collected."""
         self._new_shapes: ResponseBaseline = ()
+        self._body_size: int | None = None
 
     def check(
         self, expected: Expectation, response: HttpResponse, *, method: str, position: int = 0
@@ -78,12 +79,24 @@ class ResponseChecker:
         """
         if self.baseline is not None:
             shape = self.baseline[position] if position < len(self.baseline) else None
-            return check_response(expected, response, baseline=shape)
-        failure = check_response(expected, response, may_redirect=method.upper() not in _READ_METHODS)
-        if failure is None:
-            earlier_requests = (None,) * position
-            self._new_shapes = merge_baselines(self._new_shapes, (*earlier_requests, response_shape.shape_of(response)))
+            failure = check_response(expected, response, baseline=shape)
+        else:
+            failure = check_response(expected, response, may_redirect=method.upper() not in _READ_METHODS)
+            if failure is None:
+                shapes = (*(None,) * position, response_shape.shape_of(response))
+                self._new_shapes = merge_baselines(self._new_shapes, shapes)
+        has_content = failure is None and _status_class(response.status) == _SUCCESS_CLASS
+        self._body_size = len(response.text) if has_content and not _states_content(expected) else None
         return failure
+
+    def take_body_size(self) -> int | None:
+        """Return the length of the latest body once, or None if its response was bad or the user says what it holds.
+
+        A short body may be a sensible fallback, so it fails no check. The `service` probe judges the series of lengths.
+        """
+        size = self._body_size
+        self._body_size = None
+        return size
 
     def take_new_shapes(self) -> ResponseBaseline:
         """Return the shapes that were collected since the last call."""
@@ -136,6 +149,10 @@ def _check_status(
     return UnexpectedStatus(response.status, patterns, response_shape.redirect_target(response), baseline_statuses)
 
 
+def _states_content(expected: Expectation) -> bool:
+    return expected.body is not None and not expected.body.complete
+
+
 def _is_comparable(expected: Expectation, response: HttpResponse, baseline: ResponseShape) -> bool:
     """Return whether the baseline says anything about a response with an acceptable status.
 
@@ -160,7 +177,7 @@ def _compare_with_baseline(
         if not response_shape.is_usual_target(baseline, target):
             return RedirectChanged(response.status, target, baseline.redirects)
     must_be_complete = expected.body is not None and expected.body.complete
-    states_content = expected.body is not None and not must_be_complete
+    states_content = _states_content(expected)
     if error := response_shape.compare_reported_errors(baseline, response):
         # A response that reports an error does not pretend to be complete, so the user's expectation alone decides.
         return None if states_content else error

@@ -202,7 +202,9 @@ def _signs_of_wrong_content(response: HttpResponse) -> Iterator[ErrorSign]:
     if response.status in REDIRECT_STATUSES:
         return
     yield from signs_in_text(response.text)
-    if "html" in _media_type(response):
+    media_type = _media_type(response)
+    # Without a media type, a browser shows a body that begins with a tag as a page.
+    if "html" in media_type or (not media_type and response.text.lstrip().startswith("<")):
         yield from signs_in_page(response.text)
 
 

@@ -78,8 +78,8 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
             requests = "1 request" if finding.count == 1 else f"{finding.count} requests"
             called = "came" if finding.dependency is None else f"called {dependency}"
             return (
-                f"{requests} {called} during the fault, such as {subject}, with no more errors or delays than "
-                "before (response bodies were not compared)"
+                f"{requests} {called} during the fault, such as {subject}, with no more errors, delays or "
+                "emptied responses than before"
             )
         case ServiceCause.WORK_RESUMED:
             return "the service's work resumed, which alone does not show that no job was lost"
@@ -87,6 +87,19 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
             return f"{share} for {subject} failed"
         case ServiceCause.ANSWERS_LATE:
             return f"{share} for {subject} were late, and took up to {duration}"
+        case ServiceCause.CONTENT_LOST:
+            return f"{share} for {subject} got a good status, but a body far smaller than any before the fault"
+        case ServiceCause.CONTENT_STILL_LOST:
+            return (
+                f"{finding.count} of the last {finding.total} requests for {subject} still got a good status with a "
+                "body far smaller than any before the fault"
+            )
+        case ServiceCause.LEAKED_CONNECTIONS:
+            return _growth(finding, f"connections to {f'port {finding.total}' if finding.total else dependency}")
+        case ServiceCause.LEAKED_THREADS:
+            return _growth(finding, "threads")
+        case ServiceCause.LEAKED_DESCRIPTORS:
+            return _growth(finding, "open files or dead sockets")
         case ServiceCause.REQUESTS_HUNG:
             return f"a request for {subject} hung for at least {duration}"
         case ServiceCause.UNRELATED_ROUTE_SUFFERED:
@@ -164,6 +177,28 @@ def advise_on_finding(  # noqa: C901 - one case for each cause
             return fixes.add_fallback(dependency) if finding.is_failure else None
         case ServiceCause.ANSWERS_LATE:
             return fixes.add_timeout(dependency) if finding.is_failure else None
+        case ServiceCause.CONTENT_LOST:
+            return (
+                "That is fine for a deliberate fallback. If clients would take such a response for the real result, "
+                "send an error status instead."
+            )
+        case ServiceCause.CONTENT_STILL_LOST:
+            return (
+                f"Do not cache or keep the empty result that stands in for a failed call to {dependency}, or keep it "
+                "for a few seconds only. Clear what has been cached so far."
+            )
+        case ServiceCause.LEAKED_CONNECTIONS:
+            return (
+                "Close the old pool or client before opening a new one, or create it only once and let it reconnect. "
+                "Otherwise, repeated outages will use up the server's connections."
+            )
+        case ServiceCause.LEAKED_THREADS:
+            return "Stop the threads of the old client when reconnecting, and do not start a new one for each retry."
+        case ServiceCause.LEAKED_DESCRIPTORS:
+            return (
+                f"Close sockets and files also when a call to {dependency} fails. Otherwise, repeated outages will "
+                'end in "too many open files".'
+            )
         case ServiceCause.REQUESTS_HUNG:
             return fixes.add_timeout(dependency)
         case ServiceCause.UNRELATED_ROUTE_SUFFERED:
@@ -265,6 +300,11 @@ def _exit_advice(finding: ServiceFinding, dependency: str) -> str:
         f"{fixes.keep_running(dependency)} If the log has no error, a supervisor may have stopped the service: its "
         f"liveness check must not need {dependency}."
     )
+
+
+def _growth(finding: ServiceFinding, resource: str) -> str:
+    levels = " and ".join(_printable(finding.subject or "more").rsplit(", ", 1))
+    return f"the service held more after each outage, and kept it: {finding.count}, then {levels} {resource}"
 
 
 def _exit(finding: ServiceFinding) -> str:

@@ -1,7 +1,7 @@
 """The inputs of the judge, and the results that its parts pass to it. All times are in milliseconds."""
 
 from bisect import bisect_right
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum, auto
 from operator import attrgetter
@@ -28,6 +28,14 @@ class Second(NamedTuple):
     def link(self, role: LinkRole = LinkRole.DEPENDENCY, port: int = 0) -> LinkActivity:
         """Return the activity of a link, which is empty if the record leaves the link out."""
         return next((link for link in self.activity.links if (link.role, link.port) == (role, port)), _NO_LINK)
+
+
+class Body(NamedTuple):
+    """Some successful responses at one time, whose bodies were of one size class."""
+
+    at_ms: int
+    size_class: int
+    responses: int = 1
 
 
 class PeriodKind(StrEnum):
@@ -100,6 +108,10 @@ class Expectations(NamedTuple):
     """What an earlier task has left broken. The first fault waits until it is repaired."""
     dismissed_work: tuple[StoppedWork, ...] = ()
     """The kinds of message that a restart has not brought back. They are not expected after a fault."""
+    check_bodies: Mapping[str, Sequence[Body]] = frozendict()
+    """The responses to the experiment's `http` probes so far, by the name of the probe."""
+    read_back_prefixes: tuple[str, ...] = ()
+    """The beginnings of the routes from which audits read their records back, such as `GET /jobs/`."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,211 @@
+"""The rules for the content of successful responses, which is known only by its size.
+
+A response is *shrunken* if it is far smaller than any earlier one of its route, as an empty list or an error text is.
+It takes a leap to get there, which must be longer than the whole range of the route's sizes so far. That clears a
+search, a list that is sometimes empty, and a queue that drains. The first leap must also happen under a fault.
+
+Shrunken responses under a fault may be a sensible fallback, so they only rule out that the service has survived. If
+they go on after the fault, even as a small share, the service has not recovered.
+"""
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from itertools import dropwhile
+from typing import Final, NamedTuple
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.state.damage import MAX_ROUTE_LENGTH, FailingRoute, route_checksum
+from raftchaos.experiments.probe_summaries import RequestCounts
+from raftchaos.experiments.reasons.service import ServiceCause
+from raftchaos.probes.results.service_activity import OTHER_ROUTES
+from raftchaos.verdicts.evaluation.service.records import SECOND_MS, Body, Evidence, FaultPeriod, Recovery, Second
+
+_MIN_LEAP_CLASSES: Final = 24
+"""This many size classes make a body about a quarter as large."""
+_AFTERMATH_MS: Final = 3000
+"""For how long after a fault the responses to the requests that met it may still arrive."""
+_CLEAN_RESPONSES: Final = 100
+_CLEAN_MS: Final = 30_000
+"""A loss is over after this long without a shrunken response, or after `_CLEAN_RESPONSES` normal ones in a row."""
+_UNLIKELY: Final = 0.05
+"""The p-value that keeps a service from being called survived or recovered."""
+_PROVEN: Final = 0.001
+"""The p-value that fails a service."""
+
+
+class Loss(NamedTuple):
+    """A route or a check whose responses have lost most of their content under a fault."""
+
+    name: str
+    is_check: bool
+    usual_responses: int
+    """The number of responses before the first fault, none of which was shrunken."""
+    max_class: int
+    """The largest size class that counts as shrunken."""
+    bodies: Sequence[Body]
+    """The responses from the first shrunken one on."""
+
+    def count(self, after_ms: int = 0) -> tuple[int, int]:
+        """Return the number of shrunken responses after a time, and the number of all."""
+        return _count_shrunken([body for body in self.bodies if body.at_ms > after_ms], self.max_class)
+
+    def p_value(self, shrunken: int, total: int) -> float:
+        """Return the chance that none of these shrunken responses came before the faults, if nothing has changed."""
+        return (total / (total + self.usual_responses)) ** shrunken
+
+
+def find_losses(
+    seconds: Sequence[Second],
+    faults: Sequence[FaultPeriod],
+    checks: Mapping[str, Sequence[Body]],
+    waiting_routes: Collection[str] = (),
+    read_back_prefixes: tuple[str, ...] = (),
+) -> list[Loss]:
+    """Return the routes that have lost their content under a fault, and then such checks.
+
+    Args:
+        seconds: The records of the service.
+        faults: The periods of the faults, of which there is at least one.
+        checks: The responses to each `http` probe, in order. They show what the records cannot, as under TLS.
+        waiting_routes: The long polls, which rightly end without content while there are no events.
+        read_back_prefixes: The beginnings of the routes with which audits ask for jobs that may not be done yet.
+    """
+    routes: dict[str, list[Body]] = {}
+    for name, body in _bodies(seconds):
+        if not (name == OTHER_ROUTES or name in waiting_routes or name.startswith(read_back_prefixes)):
+            routes.setdefault(name, []).append(body)
+    losses = [_find_loss(name, bodies, faults, is_check=False) for name, bodies in routes.items()]
+    losses += [_find_loss(name, bodies, faults, is_check=True) for name, bodies in checks.items()]
+    return [loss for loss in losses if loss is not None]
+
+
+def _bodies(seconds: Sequence[Second]) -> Iterator[tuple[str, Body]]:
+    for second in seconds:
+        for route in second.activity.routes:
+            for size_class, responses in sorted(route.body_sizes, reverse=True):
+                yield route.route, Body(second.end_ms, size_class, responses)
+
+
+def _find_loss(name: str, bodies: Sequence[Body], faults: Sequence[FaultPeriod], *, is_check: bool) -> Loss | None:
+    # The log learns of a fault's start with a delay.
+    periods = [(fault.onset_ms - SECOND_MS // 2, fault.end_ms + _AFTERMATH_MS) for fault in faults]
+    first_fault_ms = min(start_ms for start_ms, _ in periods)
+    before = [body for body in bodies if body.at_ms <= first_fault_ms]
+    later = [body for body in bodies if body.at_ms > first_fault_ms]
+    leap = _find_leap(before, later) if before else None
+    if leap is None:
+        return None
+    index, max_class = leap
+    loss = Loss(name, is_check, sum(body.responses for body in before), max_class, later[index:])
+    exposed = [body for body in later if any(start_ms < body.at_ms <= end_ms for start_ms, end_ms in periods)]
+    is_due_to_faults = later[index] in exposed and loss.p_value(*_count_shrunken(exposed, max_class)) < _UNLIKELY
+    return loss if is_due_to_faults else None
+
+
+def _find_leap(before: Sequence[Body], later: Sequence[Body]) -> tuple[int, int] | None:
+    """Return the index of the first shrunken body in `later` and the largest size class that is shrunken, or None."""
+    smallest = min(body.size_class for body in before)
+    largest = max(body.size_class for body in before)
+    for index, body in enumerate(later):
+        max_class = smallest - max(_MIN_LEAP_CLASSES, largest - smallest)
+        if body.size_class <= max_class:
+            return index, max_class
+        smallest = min(smallest, body.size_class)
+        largest = max(largest, body.size_class)
+    return None
+
+
+def _count_shrunken(bodies: Sequence[Body], max_class: int) -> tuple[int, int]:
+    """Return the number of shrunken responses, and the number of all."""
+    shrunken = sum(body.responses for body in bodies if body.size_class <= max_class)
+    return shrunken, sum(body.responses for body in bodies)
+
+
+# ---- Under the faults
+
+
+def find_harm(losses: Sequence[Loss]) -> Evidence | None:
+    """Return the loss with the most shrunken responses, or None if there is none."""
+    harms = (Evidence(ServiceCause.CONTENT_LOST, loss.name, *loss.count()) for loss in losses)
+    return max(harms, key=lambda evidence: evidence.count, default=None)
+
+
+def with_shrunken(requests: RequestCounts, losses: Sequence[Loss]) -> RequestCounts:
+    """Count shrunken responses as failed. A fallback often follows a timeout, so they may be among the late ones."""
+    shrunken = sum(loss.count()[0] for loss in losses if not loss.is_check)
+    failed = min(requests.total, requests.failed + shrunken)
+    return replace(requests, failed=failed, late=max(0, requests.late - shrunken))
+
+
+# ---- After the faults
+
+
+def judge_recovery(
+    losses: Sequence[Loss], since_ms: int, now_ms: int, *, is_interim: bool, is_time_over: bool
+) -> Recovery:
+    """Return whether all responses have their content again.
+
+    Args:
+        losses: The result of `find_losses`, which may reach beyond `now_ms`.
+        since_ms: The time from which the service could recover.
+        now_ms: The time of the judgment.
+        is_interim: Whether a later recovery will be judged too. One normal response is then enough.
+        is_time_over: Whether the time to recover is over.
+    """
+    recoveries = []
+    for whole_loss in losses:
+        loss = whole_loss._replace(bodies=[body for body in whole_loss.bodies if body.at_ms <= now_ms])
+        if not loss.bodies:
+            continue
+        end_ms = _find_end(loss, since_ms, now_ms, 1 if is_interim else _CLEAN_RESPONSES)
+        if end_ms is not None:
+            recoveries.append(Recovery(well_since_ms=end_ms))
+        elif is_time_over:
+            recoveries.append(_judge_remainder(loss, (since_ms + now_ms) // 2))
+        else:
+            return Recovery(Evidence(ServiceCause.STILL_OBSERVING))
+    objections = [recovery.objection for recovery in recoveries if recovery.objection]
+    return Recovery(
+        objection=max(objections, key=lambda each: each.cause is ServiceCause.CONTENT_STILL_LOST, default=None),
+        well_since_ms=max((recovery.well_since_ms for recovery in recoveries), default=0),
+        damage=tuple(defect for recovery in recoveries for defect in recovery.damage),
+    )
+
+
+def _find_end(loss: Loss, since_ms: int, now_ms: int, needed_streak: int) -> int | None:
+    """Return when a loss ended, or None if it may go on. Responses that shrink again after that have another cause."""
+    last_ms = max(since_ms, loss.bodies[0].at_ms)
+    streak = 0
+    for body in dropwhile(lambda body: body.at_ms <= since_ms, loss.bodies):
+        if streak >= needed_streak or body.at_ms - last_ms > _CLEAN_MS:
+            return last_ms
+        if body.size_class <= loss.max_class:
+            last_ms = body.at_ms
+            streak = 0
+        else:
+            streak += body.responses
+    return last_ms if streak >= needed_streak or now_ms - last_ms > _CLEAN_MS else None
+
+
+def _judge_remainder(loss: Loss, after_ms: int) -> Recovery:
+    """Judge the later half of the time to recover. The earlier half may hold the tail of the outage itself."""
+    shrunken, total = loss.count(after_ms)
+    last_ms = max(body.at_ms for body in loss.bodies if body.size_class <= loss.max_class)
+    _, streak = loss.count(last_ms)
+    if not shrunken or (1 - shrunken / total) ** streak < _UNLIKELY:
+        return Recovery()  # It has ended just in time.
+    p_value = loss.p_value(shrunken, total)
+    if p_value >= _PROVEN:
+        return Recovery(Evidence(ServiceCause.TOO_FEW_REQUESTS, loss.name) if p_value < _UNLIKELY else None)
+    evidence = Evidence(ServiceCause.CONTENT_STILL_LOST, loss.name, shrunken, total)
+    if loss.is_check or len(loss.name) > MAX_ROUTE_LENGTH:
+        return Recovery(evidence)
+    defect = FailingRoute(loss.name, route_checksum(loss.name), shrunken / total, 0, loss.max_class)
+    return Recovery(evidence, damage=(defect,))
+
+
+def is_repaired(defect: FailingRoute, seconds: Sequence[Second]) -> bool:
+    """Return whether a route that an earlier task has left without its content has enough normal responses again."""
+    bodies = [body for name, body in _bodies(seconds) if route_checksum(name) == defect.checksum]
+    shrunken, total = _count_shrunken(bodies, defect.shrunken_class or 0)
+    return shrunken < defect.bad_share * total / 4 and (1 - defect.bad_share) ** total < _UNLIKELY
