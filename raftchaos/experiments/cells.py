@@ -156,6 +156,8 @@ class Harm(StrEnum):
     OTHER_ROUTES = "otherRoutes"
     """Requests that do not need the dependency failed or were late."""
     HUNG = "hung"
+    LEAKED = "leaked"
+    """The service held more connections, threads or descriptors after each outage."""
     OTHER = "other"
     """The service broke any other condition, such as that an optional dependency causes no errors."""
 

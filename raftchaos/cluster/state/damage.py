@@ -44,6 +44,8 @@ class FailingRoute(Record, frozen=True, array_like=True, tag="failingRoute"):
     bad_share: Finite
     usual_ms: Count
     """The time that its requests took before the faults."""
+    shrunken_class: Count | None = None
+    """If its responses had lost their content instead, the largest size class of such a response."""
 
 
 class MissingProcesses(Record, frozen=True, array_like=True, tag="missingProcesses"):

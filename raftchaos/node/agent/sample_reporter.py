@@ -311,6 +311,7 @@ class SampleReporter:
         *,
         is_extra: bool = False,
         metric_reading: MetricReading | None = None,
+        body_size: int | None = None,
     ) -> None:
         """Record the result of a probe.
 
@@ -319,6 +320,7 @@ class SampleReporter:
             response_shapes: The shapes of the good responses, if the probe is collecting its baseline.
             is_extra: Whether this was an extra check between the regular ones.
             metric_reading: The times that the result describes, if the probe queries metrics.
+            body_size: The length of the body of a good HTTP response.
         """
         if key in self._probe_sources:
             started_ms = self._now_ms() - int(took_ms)
@@ -333,6 +335,7 @@ class SampleReporter:
                     response_shapes=response_shapes,
                     is_extra=is_extra,
                     metric_reading=metric_reading,
+                    body_size=body_size,
                 ),
             )
 

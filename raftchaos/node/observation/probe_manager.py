@@ -187,6 +187,7 @@ class Monitoring:
             result.response_shapes,
             is_extra=result.is_extra,
             metric_reading=result.metric_reading,
+            body_size=result.body_size,
         )
         if result.period is not None:
             self._sample_reporter.on_probe_request(result.key, result.period)

@@ -14,7 +14,7 @@ from typing import Any, Final, Literal
 
 from raftchaos.common import limits
 from raftchaos.common.records.frames import encode_frame, frame_receiver
-from raftchaos.common.records.record import Finite, Record
+from raftchaos.common.records.record import Count, Finite, Record
 from raftchaos.common.records.wire import FrameError
 from raftchaos.measurements.call_log import RequestPeriod
 from raftchaos.measurements.probe_failures import MeasurementFailure, ProbeFailure
@@ -102,6 +102,8 @@ class ProbeResult(Record, frozen=True):
     """Whether this was an extra check between the regular ones (see `raftchaos.probes.spec.check_schedule`)."""
     metric_reading: MetricReading | None = None
     """For a query of metrics, the times that its value describes, if they are known."""
+    body_size: Count | None = None
+    """For an HTTP probe that has passed, the length of the last body, unless the probe says what that must hold."""
     retry_after_seconds: Finite | None = None
     """The pause that the response to a failed HTTP probe has asked for."""
 

@@ -169,12 +169,14 @@ async def run_probe_once(key: str, probe: ResolvedProbe, prober: Prober) -> Prob
     took_seconds = time.monotonic() - started_at
     period = RequestPeriod.of_request(ended_at, took_seconds, failed=failure is not None)
     shapes = prober.response_checker.take_new_shapes() if isinstance(prober, HttpProber) else None
+    body_size = prober.response_checker.take_body_size() if isinstance(prober, HttpProber) else None
     return ProbeResult(
         key=key,
         failure=failure,
         took_ms=1000 * took_seconds,
         measured_value=value,
         response_shapes=shapes or None,
+        body_size=None if failure else body_size,
         period=period,
         metric_reading=prober.metric_reading,
         retry_after_seconds=prober.retry_after_seconds,

@@ -20,6 +20,7 @@ conditions that the service broke. The label names the worst harm, so the first 
 | slow recovery    | `recoveredLate`   | It was healthy again, but only after the time limit.                       |
 | hit other routes | `requestsFailed`  | The `service` probe saw harm to requests that do not need the dependency.  |
 | hung             | `requestsFailed`  | The `service` probe saw requests hang.                                     |
+| leaked           | `requestsFailed`  | It held more connections, threads or descriptors after each outage.        |
 | failed           | `requestsFailed`  | It broke any other condition, or the failed task could not be judged.      |
 
 `MatrixCell.status` and `MatrixCell.harm` in `raftchaos.experiments.cells` derive the color and the label's harm.

@@ -47,6 +47,9 @@ _OBSERVED_HARMS: Final = {
     ServiceCause.CRASHED: Harm.CRASHED,
     ServiceCause.UNRELATED_ROUTE_SUFFERED: Harm.OTHER_ROUTES,
     ServiceCause.REQUESTS_HUNG: Harm.HUNG,
+    ServiceCause.LEAKED_CONNECTIONS: Harm.LEAKED,
+    ServiceCause.LEAKED_THREADS: Harm.LEAKED,
+    ServiceCause.LEAKED_DESCRIPTORS: Harm.LEAKED,
 }
 _SIGNS_OF_STOPPED_WORK: Final = (
     ServiceCause.WORK_NOT_SEEN,
@@ -55,6 +58,7 @@ _SIGNS_OF_STOPPED_WORK: Final = (
     ServiceCause.EXITED,
     ServiceCause.NOT_RECONNECTED,
     ServiceCause.STILL_FAILING,
+    ServiceCause.CONTENT_STILL_LOST,
     ServiceCause.WORK_STOPPED,
 )
 """A confounder leaves it unknown why a service has stopped, but the service is still unfit for another experiment."""

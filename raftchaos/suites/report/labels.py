@@ -31,6 +31,7 @@ _HARM_LABELS: Final = {
     Harm.RECOVERED_LATE: "slow recovery",
     Harm.OTHER_ROUTES: "hit other routes",
     Harm.HUNG: "hung",
+    Harm.LEAKED: "leaked",
     Harm.OTHER: "failed",
 }
 

@@ -41,6 +41,7 @@ _HARM_EXPLANATIONS: Final[Mapping[Harm | None, str]] = {
     Harm.RECOVERED_LATE: "the service was healthy again only after the time limit",
     Harm.OTHER_ROUTES: "requests that do not need the dependency failed or were late",
     Harm.HUNG: "requests got no response",
+    Harm.LEAKED: "the service held more connections, threads or descriptors after each outage",
     Harm.OTHER: "the service broke a condition of its experiment",
 }
 """The explanations of failures whose grounds the cluster no longer has."""

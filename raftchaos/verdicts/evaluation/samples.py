@@ -124,6 +124,8 @@ class ProbeSample(Record, frozen=True, array_like=True, gc=False):
     """For a query of metrics, the times that its value describes, if they are known."""
     service_activity: ServiceActivity | None = None
     """For a `service` probe, what the service did in the second before `at_ms`. None if it could not be observed."""
+    body_size: Count | None = None
+    """For an HTTP probe that has passed, the length of the last body, unless the probe says what that must hold."""
 
     @property
     def is_stalled(self) -> bool:

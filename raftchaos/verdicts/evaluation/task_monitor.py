@@ -139,6 +139,8 @@ class TaskMonitor:
         # A new leader receives the errors of a redirect's start again.
         if task_sample.sample.at_ms >= self.baseline_since_ms or source.index in self.service_series:
             self.probe_series[source.index].on_sample(now_ms, node, task_sample.sample)
+        for series in self.service_series.values():
+            series.on_check(self.probe_series[source.index].probe.name, task_sample.sample)
 
     def series_in_phase(self, phase: ProbePhase) -> list[ProbeSeries]:
         """Return the series of the probes that apply in a phase."""

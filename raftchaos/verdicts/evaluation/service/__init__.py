@@ -4,6 +4,7 @@
 - `records` defines its inputs, and the results of the three parts.
 - `baseline` decides how long the service is watched before the first fault.
 - `answers`, `processes` and `work` each hold the rules for one kind of evidence.
+- `content` and `leaks` ask whether the sizes of the responses, and what the service holds, are back to normal.
 - `suspects` names the likeliest reason for a failure, which decides the advice.
 - `series` collects the records of a task, and `findings` passes their judgments to the evaluator.
 """

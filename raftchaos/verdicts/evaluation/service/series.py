@@ -1,5 +1,6 @@
 """The records of one `service` probe in one task, and their judgment in the terms of the evaluator."""
 
+from bisect import insort
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -24,14 +25,16 @@ from raftchaos.faults.spec.registry import traits_of
 from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.measurements.probe_failures import ProbeFailure, ServiceNotObservable
-from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS, LinkRole
+from raftchaos.probes.catalog.http_requests import split_origin
+from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS, LinkRole, size_class
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
+from raftchaos.probes.spec.write_audit import RECORD_PLACEHOLDER
 from raftchaos.verdicts.evaluation.expectation_status import ExpectationStatus
 from raftchaos.verdicts.evaluation.probe_series import ProbeSeries
 from raftchaos.verdicts.evaluation.recovery import until_recovered_limit_ms
 from raftchaos.verdicts.evaluation.samples import ProbeSample
 from raftchaos.verdicts.evaluation.service.judge import Judgment, judge_service
-from raftchaos.verdicts.evaluation.service.records import Expectations, FaultPeriod, PeriodKind, Second, between
+from raftchaos.verdicts.evaluation.service.records import Body, Expectations, FaultPeriod, PeriodKind, Second, between
 from raftchaos.verdicts.evaluation.windows import FaultWindow
 
 _MAX_INSTANCES: Final = 64
@@ -73,6 +76,7 @@ class ServiceSeries(ProbeSeries):
         """The instances by node and name."""
         self._last_report_ms: dict[str, int] = {}
         self._last_assigned_ms = 0
+        self._check_bodies: dict[str, list[Body]] = {}
         self._failure_streaks: dict[str, tuple[int, ProbeFailure | None]] = {}
         self._node_beyond_limit: str | None = None
         self._task: Task | None = None
@@ -103,6 +107,14 @@ class ServiceSeries(ProbeSeries):
         for route in activity.routes:
             self.total += route.ended
             self.bad += route.ended - route.good
+
+    def on_check(self, name: str, sample: ProbeSample) -> None:
+        """Store the size of the body that another probe has got. A watcher of callers leaves that to the main probe."""
+        if sample.body_size is not None and self.probe.watch_role is None:
+            bodies = self._check_bodies.setdefault(name, [])
+            insort(bodies, Body(sample.at_ms + sample.duration_ms, size_class(sample.body_size)))
+            if len(bodies) > _MAX_SECONDS:
+                del bodies[_MAX_SECONDS // 2]
 
     def set_runs(self, task: Task, runs: Sequence[Run]) -> None:
         """Store the task and its runs, including those of its redirects."""
@@ -254,6 +266,8 @@ class ServiceSeries(ProbeSeries):
             keeps_sent_sizes=not (orchestration.redirects and Consent.DISABLE_TLS in orchestration.consents),
             unrelated_outage_ms=1000 * self.probe.max_outage_seconds,
             is_last_recovery=task.recovering_since_ms > 0,
+            check_bodies=self._check_bodies,
+            read_back_prefixes=_read_back_prefixes(task),
             earlier_damage=self._earlier_defects(node, instance_name),
         )
         until_runs = [run for run in runs if run.active_ms and orchestration.step_of(run.id).until_recovered]
@@ -265,6 +279,13 @@ class ServiceSeries(ProbeSeries):
                 limit_ms = MAX_INT64  # The run may drain beyond the limit, and what fails then is due to its end.
             expectations = expectations._replace(until_recovered_ms=limit_ms)
         return _fault_periods(task, runs, self.probe.watched_service, node), expectations
+
+
+def _read_back_prefixes(task: Task) -> tuple[str, ...]:
+    """Return the beginning of each route from which an audit reads its records back."""
+    audits = (load.parameters.audit for load in task.orchestration.load)
+    paths = (split_origin(audit.read)[1].partition("?")[0] for audit in audits if audit is not None)
+    return tuple(f"GET {path.partition(RECORD_PLACEHOLDER)[0]}" for path in paths)
 
 
 def _began_ms(run: Run) -> int:
