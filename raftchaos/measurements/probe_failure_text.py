@@ -87,6 +87,10 @@ def _describe(failure: ProbeFailure) -> str:  # noqa: C901, PLR0915 - one flat c
             return f'found nothing at {failure.path} in "{failure.body}"'
         case probe_failures.JsonValueMismatch():
             return f"found {failure.actual} at {failure.path}, expected {failure.expected}"
+        case probe_failures.UnexpectedGrpcStatus():
+            return f"got {failure.actual or 'no gRPC status'}, expected {failure.expected}"
+        case probe_failures.NotServing():
+            return "the health check does not say SERVING"
         case probe_failures.UnexpectedExitCode():
             return f'got exit code {failure.actual} with output "{failure.output}", expected {failure.expected}'
         case probe_failures.CountOutOfRange():

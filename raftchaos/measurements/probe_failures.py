@@ -290,6 +290,17 @@ ResponseFailure = (
 """A way in which an HTTP response can differ from the user's expectation or from the baseline."""
 
 
+class UnexpectedGrpcStatus(ServiceFailure, frozen=True, tag="unexpectedGrpcStatus"):
+    """A gRPC call ended with another status, such as UNAVAILABLE. `actual` is None if the response had none."""
+
+    actual: FailureText | None
+    expected: FailureText
+
+
+class NotServing(ServiceFailure, frozen=True, tag="notServing"):
+    """The standard health check of gRPC has responded, but not with SERVING."""
+
+
 class UnexpectedExitCode(ServiceFailure, frozen=True, tag="unexpectedExitCode"):
     """A command ended with an unexpected exit code."""
 
@@ -840,6 +851,8 @@ ProbeFailure = (
     | NetworkFailure
     | SlowResponse
     | ResponseFailure
+    | UnexpectedGrpcStatus
+    | NotServing
     | UnexpectedExitCode
     | CountOutOfRange
     | FileMissing

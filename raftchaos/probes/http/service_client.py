@@ -18,6 +18,7 @@ import aiohttp
 from aiohappyeyeballs import AddrInfoType, start_connection
 from aiohttp.abc import AbstractResolver, ResolveResult
 from multidict import CIMultiDict
+from yarl import URL
 
 from raftchaos.common import limits
 from raftchaos.common.network.client_tls import unverified_context, verifying_context
@@ -247,6 +248,18 @@ class ServiceClient:
             raise ServiceUnreachableError(ClosedWithoutResponse())
         return bytes(answer)
 
+    async def open_http2_stream(self, settings: WebParameters) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        """Connect to the server of a URL, and offer only HTTP/2 if it has TLS. Raises like `check_connection`."""
+        url = URL(settings.url)
+        host = url.raw_host or ""
+        tls = await self.tls_context(settings, "h2") if url.scheme == "https" else None
+        with self.attributing_errors():
+            connection = await self._connect_socket(await self.resolve(host, url.port or 0))
+            try:
+                return await asyncio.open_connection(sock=connection, ssl=tls, server_hostname=host if tls else None)
+            except ssl.SSLError as error:
+                raise ServiceUnreachableError(TlsHandshakeFailed(getattr(error, "verify_message", None))) from None
+
     @contextlib.contextmanager
     def attributing_errors(self) -> Iterator[None]:
         """Turn an OSError into ServiceUnreachableError, or into ProbeUnavailableError if this machine is to blame."""
@@ -342,14 +355,18 @@ class ServiceClient:
         response = await self.send(parameters, HttpRequest("GET", url, headers, None), read=read)
         return redact_response(response, secrets.values())
 
-    async def tls_context(self, settings: WebParameters | LoadParameters | RequestPlan) -> ssl.SSLContext:
+    async def tls_context(
+        self, settings: WebParameters | LoadParameters | RequestPlan, protocol: str | None = None
+    ) -> ssl.SSLContext:
         """Return the TLS context, and load its CA certificates on first use. Raises ProbeUnavailableError."""
         async with self._tls_lock:
             if self._tls is None:
-                self._tls = await self._load_tls_context(settings)
+                self._tls = await self._load_tls_context(settings, protocol)
             return self._tls
 
-    async def _load_tls_context(self, settings: WebParameters | LoadParameters | RequestPlan) -> ssl.SSLContext:
+    async def _load_tls_context(
+        self, settings: WebParameters | LoadParameters | RequestPlan, protocol: str | None
+    ) -> ssl.SSLContext:
         ca_certificates = ""
         protects_secret = bool(settings.secret_names())
         try:
@@ -357,7 +374,7 @@ class ServiceClient:
                 ca_certificates = await self._certificate_worker.run(
                     read_ca_certificates, settings.ca_file or "", protects_secret
                 )
-            return _create_tls_context(ca_certificates, settings.verify)
+            return _create_tls_context(ca_certificates, settings.verify, protocol)
         except OSError as error:
             raise ProbeUnavailableError(
                 CertificatesUnreadable(settings.ca_file, error.strerror or str(error))
@@ -394,11 +411,17 @@ class ServiceClient:
 
 
 @functools.lru_cache(8)
-def _create_tls_context(ca_certificates: str, verify: bool) -> ssl.SSLContext:
+def _create_tls_context(ca_certificates: str, verify: bool, protocol: str | None) -> ssl.SSLContext:
     """Create a client's TLS context. The result is cached because parsing certificates takes milliseconds.
+
+    Args:
+        protocol: The protocol to ask for with ALPN, if any.
 
     Raises:
         ssl.SSLError: `ca_certificates` is not valid.
     """
     # `ca_certificates` is empty if this machine has no trusted certificates.
-    return verifying_context(ca_certificates or None) if verify else unverified_context()
+    context = verifying_context(ca_certificates or None) if verify else unverified_context()
+    if protocol is not None:
+        context.set_alpn_protocols([protocol])
+    return context

@@ -65,6 +65,8 @@ SENTENCES: Final[list[tuple[ProbeFailure, str]]] = [
     (probe_failures.InvalidJsonBody("<html>"), 'found "<html>", expected JSON'),
     (probe_failures.JsonPathNotFound("$.up", "{}"), 'found nothing at $.up in "{}"'),
     (probe_failures.JsonValueMismatch("$.up", "false", "true"), "found false at $.up, expected true"),
+    (probe_failures.UnexpectedGrpcStatus("UNAVAILABLE", "OK"), "got UNAVAILABLE, expected OK"),
+    (probe_failures.NotServing(), "the health check does not say SERVING"),
     (probe_failures.UnexpectedExitCode(3, 0, "no orders"), 'got exit code 3 with output "no orders", expected 0'),
     (probe_failures.CountOutOfRange("readyPods", 1, minimum=2), "found 1 ready pods, expected at least 2"),
     (
