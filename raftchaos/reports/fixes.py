@@ -98,8 +98,17 @@ def limit_unacknowledged_data(names: str) -> str:
     server_limit = ", such as `statement_timeout`" if is_postgresql else ""
     return (
         f"Give calls to {names} a timeout that the client enforces, or set TCP_USER_TIMEOUT on its sockets, and then "
-        f"connect again.{driver} A keep-alive does not help while a call is unacknowledged, nor does a limit of the "
-        f"server{server_limit}."
+        f"connect again.{driver} TCP's keep-alive does not help while a call is unacknowledged, nor does a limit of "
+        f"the server{server_limit}."
+    )
+
+
+def send_http2_pings(names: str) -> str:
+    """Return the fix for a client that keeps a dead HTTP/2 connection, on which only single calls time out."""
+    return (
+        f"Let the HTTP/2 connection to {names} send pings, and close it if one gets no reply. For gRPC, set the "
+        "channel's `grpc.keepalive_time_ms` and `grpc.keepalive_timeout_ms`, and let the server permit that rate. "
+        "A deadline ends only the call, and keeps the dead connection."
     )
 
 

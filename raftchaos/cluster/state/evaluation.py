@@ -12,7 +12,7 @@ from raftchaos.common.schema.reason import Abridged
 from raftchaos.experiments.probe_summaries import RequestCounts, StoredProbeSummary
 from raftchaos.experiments.reasons.assertions import AssertionReason
 from raftchaos.experiments.reasons.execution import Reach
-from raftchaos.experiments.reasons.service import ServiceFinding, Suspect
+from raftchaos.experiments.reasons.service import AnyServiceFinding, Suspect
 from raftchaos.experiments.reasons.steady_state import Confounder, SteadyStateReason
 
 
@@ -67,7 +67,7 @@ class Evaluation(Record, frozen=True, omit_defaults=True):
     """The calls of each probe and load to each dependency. The dependencies that get faults come first."""
     reach: Reach | None = None
     """The judged requests that a fault missed or may have missed. None if there are none, or nothing was measured."""
-    service_finding: ServiceFinding | None = None
+    service_finding: AnyServiceFinding | None = None
     """The worst finding of the task's `service` probes, or None if it has none."""
     service_suspect: Suspect | None = None
     """The likeliest reason for that finding, if the records suggest one. It shares the finding's space."""

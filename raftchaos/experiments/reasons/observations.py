@@ -7,7 +7,7 @@ otherwise.
 from typing import Literal
 
 from raftchaos.common.schema.reason import BaseReason
-from raftchaos.experiments.reasons.service import ServiceFinding
+from raftchaos.experiments.reasons.service import AnyServiceFinding
 from raftchaos.measurements.probe_failures import ProbeFailure
 
 # ---- Error counts
@@ -325,6 +325,6 @@ Observation = (
     | TooFewBaselineRequests
     | NoWriteConfirmed
     | NoResponseBaseline
-    | ServiceFinding
+    | AnyServiceFinding
 )
 """Any reason why a service is unhealthy, or not known to be healthy."""

@@ -10,6 +10,8 @@ from raftchaos.common.schema.reason import BaseReason
 
 MAX_NAME_BYTES: Final = 64
 """The limit on each name in a finding, which keeps it below `limits.MAX_SERVICE_REASON_BYTES`."""
+MAX_WATCHER_NAME_BYTES: Final = 48
+"""The same limit in a `WatcherFinding`, which has one more name. It does not apply to that of the probe."""
 
 
 class ServiceResult(StrEnum):
@@ -67,9 +69,9 @@ class ServiceCause(StrEnum):
     CONTENT_STILL_LOST = "contentStillLost"
     """`count` of the last `total` responses for the route or check `subject` were far smaller than any before."""
     WORK_STOPPED = "workStopped"
-    """A steady kind of message was silent for `duration_ms`, although the service is connected or tries to connect."""
+    """A steady kind of message was silent for `duration_ms` of a lasting fault, and came back after its revert."""
     NOT_RECONNECTED = "notReconnected"
-    """The work has stopped, and the service has no connection to the dependency and does not try to open one."""
+    """A service that listens to the dependency has no connection to it, and does not try to open one."""
     KEPT_DEAD_CONNECTIONS = "keptDeadConnections"
     """After `duration_ms` of a fault that a client can get away from, the service still used its old connections.
 
@@ -86,13 +88,13 @@ class ServiceCause(StrEnum):
     FAULT_NOT_MET = "faultNotMet"
     """`total` requests were well, most of them for the route `subject`, but none was seen to call the dependency."""
     ANSWERS_UNREADABLE = "answersUnreadable"
-    """The answers had to stay good, but the clients do not speak plain HTTP, and no other probe checks them."""
+    """The answers to the clients of the port `count` cannot be read, and no check or caller speaks for them."""
     TOO_FEW_REQUESTS = "tooFewRequests"
     """Too few requests for the route `subject` came before, under or after the faults to judge it."""
     WORK_NOT_SEEN = "workNotSeen"
-    """A kind of message has not come back, but it was irregular, or there may be no work to do."""
+    """A kind of message has not come back. That is a suspicion, since there may be no work to do."""
     PRODUCER_MAY_HAVE_PAUSED = "producerMayHavePaused"
-    """A kind of message has not come back, but the service is connected, and the fault was long."""
+    """The same suspicion after a long fault, in the results of releases before 0.6.0."""
     START_MISSED_FAULT = "startMissedFault"
     """The step has restarted the service, but the new process was not seen to meet the step's other faults."""
     PROCESS_MISSING = "processMissing"
@@ -120,6 +122,8 @@ class Suspect(StrEnum):
     """For each request, the dependency gets clearly more messages than before."""
     UNACKNOWLEDGED_DATA = "unacknowledged"
     """A dead connection holds data that was sent. TCP sends no keep-alive probes on such a connection."""
+    HTTP2_WITHOUT_PINGS = "http2WithoutPings"
+    """The dead connection carries HTTP/2, on which the timeout of a call ends only that call."""
     FAILED_LOOKUP = "failedLookup"
     FAILED_START = "failedStart"
     """The service was started while it could not reach the dependency."""
@@ -156,3 +160,13 @@ class ServiceFinding(BaseReason, frozen=True):
     """Whether the service also uses the dependency outside of requests. Jobs may have been lost there unseen."""
     only_listens: bool = False
     """Whether the service only received from the dependency before the faults, as a subscriber does."""
+
+
+class WatcherFinding(ServiceFinding, frozen=True):
+    """The finding of a probe whose service got no fault: a caller of the tested service, or its other instances."""
+
+    service: str = ""
+    is_caller: bool = True
+
+
+AnyServiceFinding = ServiceFinding | WatcherFinding

@@ -7,7 +7,7 @@ from enum import StrEnum
 
 from raftchaos.common.schema.reason import Abridged, BaseReason, NameSample
 from raftchaos.experiments.reasons.observations import Observation
-from raftchaos.experiments.reasons.service import ServiceFinding
+from raftchaos.experiments.reasons.service import AnyServiceFinding
 
 
 class PulseWindow(StrEnum):
@@ -318,7 +318,7 @@ ClientSummary = ClientsUnanswered | ClientsAllFailed | ClientRequestCount
 class Confounded(BaseReason, frozen=True):
     """A result that may have been caused by a confounder rather than by the intended faults."""
 
-    finding: DuringFaults | RecoveryFinding | ClientSummary | ServiceFinding
+    finding: DuringFaults | RecoveryFinding | ClientSummary | AnyServiceFinding
     interference: Confounder
     """The confounder."""
 

@@ -51,6 +51,11 @@ _OBSERVED_HARMS: Final = {
     ServiceCause.LEAKED_THREADS: Harm.LEAKED,
     ServiceCause.LEAKED_DESCRIPTORS: Harm.LEAKED,
 }
+_CURED_BY_REVERT: Final = (
+    ServiceCause.KEPT_DEAD_CONNECTIONS,
+    ServiceCause.KEPT_READ_ONLY_CONNECTIONS,
+    ServiceCause.WORK_STOPPED,
+)
 _SIGNS_OF_STOPPED_WORK: Final = (
     ServiceCause.WORK_NOT_SEEN,
     ServiceCause.PRODUCER_MAY_HAVE_PAUSED,
@@ -110,7 +115,8 @@ def _judge_failed(position: CellPosition, report: TaskReport) -> tuple[CellOutco
             return CellOutcome.NOT_RECOVERED, CellFinding.STAYED_BROKEN
         return CellOutcome.DEGRADED, CellFinding.RECOVERED_LATE
     is_healthy_again = task.service is not None and task.service.time_to_recovery_ms is not None
-    if evidence.has_reason(report, NotRecoveredUnderFault):
+    was_cured_by_revert = observed is not None and observed.cause in _CURED_BY_REVERT and is_healthy_again
+    if evidence.has_reason(report, NotRecoveredUnderFault) or was_cured_by_revert:
         return (
             CellOutcome.NOT_RECOVERED,
             CellFinding.STUCK_UNDER_FAULT if is_healthy_again else CellFinding.STAYED_BROKEN,

@@ -13,7 +13,7 @@ from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.cells import CellJudgment, MatrixCell
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.reasons.service import ServiceFinding, Suspect
+from raftchaos.experiments.reasons.service import AnyServiceFinding, Suspect
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.suites.judging.compact import decode_judgment, encode_judgment, is_compact
 from raftchaos.verdicts.results.diagnosis import ClientDiagnosis
@@ -22,7 +22,7 @@ from raftchaos.verdicts.results.diagnosis import ClientDiagnosis
 class ObservedCause(Record, frozen=True, tag="observed"):
     """The `service` probe has seen what decided the verdict."""
 
-    finding: ServiceFinding
+    finding: AnyServiceFinding
     suspect: Suspect | None
     has_audit: bool
 

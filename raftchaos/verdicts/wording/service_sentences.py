@@ -4,7 +4,7 @@ from typing import Final, assert_never
 
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.execution import MissedBecause
-from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, Suspect
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, Suspect, WatcherFinding
 from raftchaos.reports import fixes
 from raftchaos.reports.text import count_of, format_count
 
@@ -15,6 +15,8 @@ _STATUSES_OF_A_STOP: Final = (None, 0, -15, -9, 128 + 15, 128 + 9)
 def describe_finding(finding: ServiceFinding) -> str:
     """Return a clause without an initial capital or a final period."""
     clause = _evidence(finding)
+    if isinstance(finding, WatcherFinding):
+        clause = f"at {_watched_service(finding)}, {clause}"
     if finding.step is not None:
         clause = f"at the step '{_printable(finding.step)}', {clause}"
     elif finding.cause is ServiceCause.CRASHED:
@@ -22,6 +24,11 @@ def describe_finding(finding: ServiceFinding) -> str:
     if finding.restarts and finding.cause is not ServiceCause.RESTARTED:
         clause += f"; the service was restarted {_times(finding.restarts)}"
     return clause
+
+
+def _watched_service(finding: WatcherFinding) -> str:
+    name = _printable(finding.service)
+    return f"the caller {name}" if finding.is_caller else f"another instance of {name}"
 
 
 def describe_requests(requests: RequestCounts | None, *, is_broken: bool, are_own: bool = False) -> str | None:
@@ -118,7 +125,7 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
         case ServiceCause.STILL_FAILING:
             return f"{finding.count} of the last {finding.total} requests for {subject} still failed or were late"
         case ServiceCause.WORK_STOPPED:
-            return f"the service's work has stopped: there were no more {subject} for {duration}"
+            return f"the service's work stopped: there were no more {subject} for {duration}"
         case ServiceCause.NOT_RECONNECTED:
             return f"there were no more {subject} for {duration}, and the service no longer tries to connect"
         case ServiceCause.KEPT_DEAD_CONNECTIONS if finding.total:
@@ -134,7 +141,7 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
         case ServiceCause.FAULT_NOT_MET:
             return f"{finding.total} requests succeeded, such as {subject}, but none was seen to call the dependency"
         case ServiceCause.ANSWERS_UNREADABLE:
-            return "the service's responses could not be judged, because its clients do not use plain HTTP"
+            return "the service's responses are encrypted or in an unknown protocol, so errors and hangs would not show"
         case ServiceCause.TOO_FEW_REQUESTS:
             return f"there were too few requests for {subject} to show whether it works"
         case ServiceCause.WORK_NOT_SEEN:
@@ -163,13 +170,23 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
             assert_never(finding.cause)
 
 
-def advise_on_finding(  # noqa: C901 - one case for each cause
+def advise_on_finding(
     finding: ServiceFinding, suspect: Suspect | None = None, *, has_audit: bool = False
 ) -> str | None:
     """Return what to do about a finding in full sentences, or None if it calls for nothing."""
     dependency = finding.dependency or "each dependency"
-    if suspect is not None:
-        return _advise_on_suspect(suspect, finding.cause, dependency)
+    if suspect is None:
+        advice = _advise_on_cause(finding, dependency, has_audit=has_audit)
+    else:
+        advice = _advise_on_suspect(suspect, finding.cause, dependency)
+    if advice is not None and isinstance(finding, WatcherFinding):
+        return f"This concerns {_watched_service(finding)}. {advice}"
+    return advice
+
+
+def _advise_on_cause(  # noqa: C901 - one case for each cause
+    finding: ServiceFinding, dependency: str, *, has_audit: bool
+) -> str | None:
     match finding.cause:
         case ServiceCause.REQUESTS_WELL | ServiceCause.WORK_RESUMED:
             return None
@@ -242,14 +259,18 @@ def advise_on_finding(  # noqa: C901 - one case for each cause
         case ServiceCause.FAULT_NOT_MET:
             return f"These requests are cached, or do not need {dependency}. Probe a URL that calls it every time."
         case ServiceCause.ANSWERS_UNREADABLE:
-            return f"Probe a URL that calls {dependency}, with a suite's `checks` or `init --force --url URL`."
+            port = f" on port {finding.count}" if finding.count else ""
+            return (
+                f"Check a URL that takes the way of the clients{port}, and calls {dependency}: add it to the suite's "
+                "`checks`, or repeat init with --force --url URL. A probe of your own needs `keepAlive: true`."
+            )
         case ServiceCause.WORK_NOT_SEEN | ServiceCause.PRODUCER_MAY_HAVE_PAUSED if has_audit:
             return "Check that the service still does the work behind these messages. The audit has not decided that."
         case ServiceCause.WORK_NOT_SEEN | ServiceCause.PRODUCER_MAY_HAVE_PAUSED:
             return (
-                "Check that the service still does its work. If that is to process jobs, an audit tells a stopped "
-                f"worker from an idle one: give it an `audit` in the suite's file, or repeat init with --force "
-                f"{fixes.AUDIT_EXAMPLE}."
+                "Check that the service still does its work. With `restartService`, a suite finds that out by one "
+                "restart. If the work is to process jobs, an audit tells a stopped worker from an idle one: add it to "
+                f"the suite's `checks`, or repeat init with --force {fixes.AUDIT_EXAMPLE}."
             )
         case ServiceCause.PROCESS_MISSING:
             return "Check in the service's log whether that process was meant to end. If not, restart the service."
@@ -267,6 +288,8 @@ def _advise_on_suspect(suspect: Suspect, cause: ServiceCause, dependency: str) -
             return fixes.end_retry_storm(dependency)
         case Suspect.UNACKNOWLEDGED_DATA:
             return fixes.limit_unacknowledged_data(dependency)
+        case Suspect.HTTP2_WITHOUT_PINGS:
+            return fixes.send_http2_pings(dependency)
         case Suspect.FAILED_LOOKUP:
             return fixes.forget_failed_lookups()
         case Suspect.FAILED_START if cause is ServiceCause.EXITED:

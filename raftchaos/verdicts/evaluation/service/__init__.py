@@ -3,8 +3,11 @@
 - `judge` has the one pure function that gives the judgment. Start reading there.
 - `records` defines its inputs, and the results of the three parts.
 - `baseline` decides how long the service is watched before the first fault.
+- `recovery` decides whether it is well after a fault, and `exposure` what has happened under the faults.
 - `answers`, `processes` and `work` each hold the rules for one kind of evidence.
 - `content` and `leaks` ask whether the sizes of the responses, and what the service holds, are back to normal.
+- `suspicions` clears a service whose clients account for missing traffic.
+- `unread_clients` says when clients that cannot be read allow a pass, and `checks` what the other probes add.
 - `suspects` names the likeliest reason for a failure, which decides the advice.
 - `series` collects the records of a task, and `findings` passes their judgments to the evaluator.
 """

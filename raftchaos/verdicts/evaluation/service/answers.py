@@ -20,11 +20,19 @@ from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.probes.results.service_activity import OTHER_ROUTES, PROMPT_CALL_MS, LinkRole, RouteActivity
 from raftchaos.verdicts.evaluation.sequential_test import binomial_tail_bound
-from raftchaos.verdicts.evaluation.service.records import SECOND_MS, Evidence, Recovery, Second, between, is_observed
+from raftchaos.verdicts.evaluation.service.records import (
+    RECENT_MS,
+    SECOND_MS,
+    Evidence,
+    Recovery,
+    Second,
+    between,
+    is_observed,
+)
 
 HANG_MS: Final = 15_000
 """How long a request may wait for a silent dependency."""
-_LATE_MARGIN_MS: Final = 1500
+LATE_MARGIN_MS: Final = 1500
 _LATE_FACTOR: Final = 3
 """An answer is late after this multiple of the usual time plus the margin, which is below the delay of "slow"."""
 _OPEN_ENDED_MS: Final = 5000
@@ -46,15 +54,12 @@ _MIN_CALLING_REQUESTS: Final = 3
 _CALLING_P_VALUE: Final = 0.001
 _MIN_IDLE_SHARE: Final = 0.1
 """With less time between the requests, the calls of background threads cannot be counted."""
-_ALWAYS_CALLING_SHARE: Final = 0.95
 _RECOVERY_STREAK: Final = 3
 _STREAK_PER_RELAPSE: Final = 4
 """A pool with some broken connections gives good answers in between, so each relapse calls for a longer streak."""
 _MAX_RECOVERY_STREAK: Final = 20
 _ROUTE_WAIT_MS: Final = 15_000
 """How long to wait for the next request of a route that is not known to be broken."""
-_RECENT_MS: Final = 30_000
-"""The time at the end of a recovery whose requests show whether a route still fails."""
 _CLEAN_REQUESTS: Final = 60
 """By the rule of three, this many good requests rule out that one in twenty still fails."""
 _LASTING_P_VALUE: Final = 0.02
@@ -183,7 +188,7 @@ def _tally(second: Second, route: RouteActivity, usual: RouteBaseline) -> _Tally
     late = 0
     overdue_ms = 0
     if usual.usual_ms < _OPEN_ENDED_MS:
-        limit_ms = _LATE_MARGIN_MS + _LATE_FACTOR * usual.usual_ms
+        limit_ms = LATE_MARGIN_MS + _LATE_FACTOR * usual.usual_ms
         if route.slowest_ms > limit_ms:
             late = route.ended if route.total_ms > limit_ms * route.ended else 1
         # If packets are missing, the answer may be among them.
@@ -252,11 +257,11 @@ def _idle_ms(second: Second) -> int:
     return max(0, SECOND_MS - sum(route.total_ms + route.oldest_pending_ms for route in second.activity.routes))
 
 
-def has_background_calls(seconds: Sequence[Second], at_least: float) -> bool:
-    """Return whether the time between the requests shows that other threads make this many calls in all."""
+def has_background_calls(seconds: Sequence[Second], at_least: float) -> bool | None:
+    """Return whether other threads than those of requests make this many calls, or None if no time between shows it."""
     idle_share = sum(map(_idle_ms, seconds)) / (SECOND_MS * len(seconds))
     calls = sum(second.activity.background_calls for second in seconds)
-    return idle_share >= _MIN_IDLE_SHARE and calls >= at_least * idle_share
+    return calls >= at_least * idle_share if idle_share >= _MIN_IDLE_SHARE else None
 
 
 def is_repaired(defect: FailingRoute, seconds: Sequence[Second]) -> bool:
@@ -410,12 +415,7 @@ def find_hang(seconds: Sequence[Second], baselines: Baselines) -> Evidence | Non
 
     A request that makes many slow calls is late, but it does not lack a timeout.
     """
-    silent_seconds = 0
-    for second in seconds:
-        has_received = any(not messages.is_sent for messages in second.link().messages)
-        silent_seconds = 0 if has_received else silent_seconds + 1
-        if (silent_seconds + 1) * SECOND_MS < HANG_MS:
-            continue
+    for second in seconds_of_long_silence(seconds):
         for route in second.activity.routes:
             usual = baselines.get(route.route, _NEW_ROUTE)
             if route.oldest_pending_ms < HANG_MS or not usual.worked or usual.may_wait:
@@ -426,6 +426,16 @@ def find_hang(seconds: Sequence[Second], baselines: Baselines) -> Evidence | Non
                     ServiceCause.REQUESTS_HUNG, route.route, duration_ms=route.oldest_pending_ms, at_ms=second.end_ms
                 )
     return None
+
+
+def seconds_of_long_silence(seconds: Sequence[Second]) -> Iterator[Second]:
+    """Yield the seconds at whose end the dependency had sent nothing for `HANG_MS`."""
+    silent_seconds = 0
+    for second in seconds:
+        has_received = any(not messages.is_sent for messages in second.link().messages)
+        silent_seconds = 0 if has_received else silent_seconds + 1
+        if (silent_seconds + 1) * SECOND_MS >= HANG_MS:
+            yield second
 
 
 # ---- After the faults
@@ -490,8 +500,8 @@ def _route_recovery(
     if is_well:
         return Recovery(well_since_ms=last_bad_ms)
 
-    recent = [tally for tally in tallies if tally.end_ms > max(since_ms, now_ms - _RECENT_MS)]
-    is_stuck = usual.worked and bool(recent) and recent[-1].overdue_ms > _RECENT_MS and not streak
+    recent = [tally for tally in tallies if tally.end_ms > max(since_ms, now_ms - RECENT_MS)]
+    is_stuck = usual.worked and bool(recent) and recent[-1].overdue_ms > RECENT_MS and not streak
     if is_stuck or ((relapses or not streak) and _proves_failure(recent, usual)):
         bad = sum(tally.bad for tally in recent) + is_stuck
         total = sum(tally.total for tally in recent) + is_stuck
@@ -541,12 +551,12 @@ def _remaining_errors(
     p_value = binomial_tail_bound(total / (total + usual.total), errors + usual.failed, errors)
     is_usual = p_value >= _DEGRADED_P_VALUE
     if not is_time_over:
-        is_clean = has_ended and (streak >= _CLEAN_REQUESTS or now_ms - last_error_ms >= _RECENT_MS)
-        is_watched = total >= _CLEAN_REQUESTS or now_ms - tallies[0].end_ms >= _RECENT_MS
+        is_clean = has_ended and (streak >= _CLEAN_REQUESTS or now_ms - last_error_ms >= RECENT_MS)
+        is_watched = total >= _CLEAN_REQUESTS or now_ms - tallies[0].end_ms >= RECENT_MS
         is_well = is_clean or (usual.failed > 0 and is_usual and is_watched)
         return Recovery(None if is_well else Evidence(ServiceCause.STILL_OBSERVING))
     is_noise = len(error_times_ms) < _MIN_BAD_REQUESTS or errors <= _NOISE_SHARE * total
-    if has_ended or is_usual or is_noise or now_ms - last_error_ms >= _RECENT_MS:
+    if has_ended or is_usual or is_noise or now_ms - last_error_ms >= RECENT_MS:
         return Recovery()
     if p_value < _LASTING_P_VALUE or (usual.good_streak >= FLAWLESS_REQUESTS and not usual.failed):
         return _still_failing(name, usual, errors, total)
@@ -575,15 +585,4 @@ def has_lost_clients(name: str | None, seconds: Sequence[Second], baselines: Bas
     """Return whether a route had steady requests before the faults, and has had none recently."""
     if name is None or not baselines.get(name, _NEW_ROUTE).is_frequent:
         return False
-    return not _activities_of(name, between(seconds, seconds[-1].end_ms - _RECENT_MS))
-
-
-def may_need_no_calls(seconds: Sequence[Second], baselines: Baselines) -> bool:
-    """Return whether the requests explain a lack of calls: a route has lost its clients, or is behind a cache."""
-    recent = between(seconds, seconds[-1].end_ms - _RECENT_MS)
-    requested_routes = {route.route for second in recent for route in second.activity.routes}
-    for name, usual in baselines.items():
-        is_cached = _MIN_CALLING_REQUESTS < usual.with_calls < _ALWAYS_CALLING_SHARE * usual.total
-        if is_cached or (usual.is_frequent and name not in requested_routes):
-            return True
-    return False
+    return not _activities_of(name, between(seconds, seconds[-1].end_ms - RECENT_MS))

@@ -12,7 +12,7 @@ from raftchaos.verdicts.evaluation.service.records import Evidence, Expectations
 from raftchaos.verdicts.evaluation.service.work import WorkBaseline
 
 _STEADY_BASELINE_SECONDS: Final = 25
-"""With this baseline, a fault of up to 4 s is short enough for a connected but silent consumer to be blamed."""
+"""The time in which work that comes every five seconds shows to be steady."""
 _SILENT_BASELINE_SECONDS: Final = 90
 """How long to wait for the first messages of a service that is connected, since its producer may be pausing."""
 _UNHEALTHY_BASELINE_SECONDS: Final = 20
@@ -37,9 +37,10 @@ class Baseline(NamedTuple):
     processes: ProcessBaseline
     work: WorkBaseline
     has_dependency: bool
+    is_of_watcher: bool
 
 
-def learn_baseline(all_seconds: Sequence[Second], first_fault_ms: int, expectations: Expectations) -> Baseline:
+def learn_baseline(all_seconds: Sequence[Second], expectations: Expectations) -> Baseline:
     """Return what is usual in the records before the first fault, of which there is at least one."""
     seconds = all_seconds[-MAX_BASELINE_SECONDS:]
     calling_routes = answers.find_calling_routes(seconds)
@@ -49,8 +50,9 @@ def learn_baseline(all_seconds: Sequence[Second], first_fault_ms: int, expectati
         routes=answers.learn_routes(seconds, all_seconds[:-MAX_BASELINE_SECONDS]),
         calling_routes=calling_routes,
         processes=processes.learn_processes(seconds),
-        work=work.learn_work(seconds, first_fault_ms, expectations, serves_requests=bool(calling_routes)),
+        work=work.learn_work(seconds, expectations, serves_requests=bool(calling_routes)),
         has_dependency=expectations.dependency is not None,
+        is_of_watcher=expectations.watcher is not None,
     )
 
 
@@ -76,7 +78,8 @@ def object_to_baseline(baseline: Baseline) -> Evidence | None:
     # Work that has just paused would not be expected after the fault. If the pause lasts, the work becomes irregular.
     running_kinds = work.running_kinds(baseline.seconds, baseline.work, baseline.seconds[-1].end_ms)
     has_paused = bool(baseline.work.faulted_kinds) and set(baseline.work.faulted_kinds).isdisjoint(running_kinds)
-    must_wait = problem or has_paused or baseline.observed_seconds < _needed_seconds(baseline)
+    is_short = baseline.observed_seconds < _needed_seconds(baseline)
+    must_wait = problem or is_short or (has_paused and not baseline.is_of_watcher)
     return Evidence(ServiceCause.STILL_OBSERVING) if must_wait else None
 
 
@@ -110,6 +113,8 @@ def _may_prove_flawless(baseline: Baseline) -> bool:
 
 def _needed_seconds(baseline: Baseline) -> int:
     """Return the length of a complete baseline. The less a service shows of its work, the longer that is."""
+    if baseline.is_of_watcher:
+        return _HEALTH_SECONDS  # It gets as long a baseline as the tested service needs.
     if baseline.work.connections and not (baseline.work.faulted_kinds or baseline.routes):
         return _SILENT_BASELINE_SECONDS
     # Without a dependency, no calls are counted, and the share of errors is all that a route shows.
@@ -117,5 +122,4 @@ def _needed_seconds(baseline: Baseline) -> int:
         return _FLAWLESS_BASELINE_SECONDS
     calling_requests = sum(baseline.routes[route].with_calls for route in baseline.calling_routes)
     is_steady = calling_requests >= _BASELINE_REQUESTS or baseline.work.has_steady_work
-    # The time that a subscriber takes to subscribe again adds to that of a fault, so its baseline must be longer too.
-    return _STEADY_BASELINE_SECONDS if is_steady and not baseline.work.only_listens else MAX_BASELINE_SECONDS
+    return _STEADY_BASELINE_SECONDS if is_steady else MAX_BASELINE_SECONDS

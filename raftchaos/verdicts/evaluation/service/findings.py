@@ -2,26 +2,21 @@
 
 from collections.abc import Collection, Iterable
 from functools import reduce
-from typing import Final
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.state.damage import MAX_DAMAGED_INSTANCES, StoppedWork
-from raftchaos.cluster.state.evaluation import Evaluation, StoredAssertionResult
+from raftchaos.cluster.state.damage import MAX_DAMAGED_INSTANCES
+from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.cluster.state.execution import ExecutionState
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.experiments.probe_summaries import RequestCounts
-from raftchaos.experiments.reasons.assertions import AuditReadFailed, JobsNotDone, WritesVerified
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult, Suspect
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult, Suspect, WatcherFinding
 from raftchaos.experiments.reasons.steady_state import Confounded
 from raftchaos.experiments.statuses import ReasonCategory
-from raftchaos.measurements.probe_failures import NewestRecordsMissing
 from raftchaos.verdicts.evaluation.causes.confounders import find_confounder
+from raftchaos.verdicts.evaluation.service.judge import Judgment
 from raftchaos.verdicts.evaluation.service.series import ServiceSeries, worst_finding
-
-_UNEXPLAINED_SILENCES: Final = (ServiceCause.WORK_NOT_SEEN, ServiceCause.PRODUCER_MAY_HAVE_PAUSED)
-"""The causes that leave a result unknown only because the service may have had nothing to do."""
 
 
 def find_service_failure(state: ExecutionState, task: Task, all_series: Iterable[ServiceSeries]) -> Explanation | None:
@@ -40,23 +35,31 @@ def with_service_finding(
     evaluation: Evaluation, state: ExecutionState, task: Task, all_series: Collection[ServiceSeries], now_ms: int
 ) -> Evaluation:
     """Add the worst finding of the `service` probes. A failure that is stored already outlives its records."""
-    judgments = {judgment.finding: judgment for series in all_series for judgment in series.judgments()}
-    if not judgments:
+    tested = [series for series in all_series if series.probe.watch_role is None]
+    if not tested:
         return evaluation
-    finding = worst_finding(list(judgments))
+    watchers = [series for series in all_series if series.probe.watch_role is not None]
+    judgments = {
+        _finding_of(series, judgment, all_series): judgment
+        for series in (*tested, *watchers)
+        for judgment in series.judgments()
+    }
+    own_finding = worst_finding([finding for finding in judgments if not isinstance(finding, WatcherFinding)])
+    finding = worst_finding([own_finding, *judgments])
     judgment = judgments[finding]
-    damage = [instance_damage for series in all_series for instance_damage in series.damage()]
-    worst_series = next(series for series in all_series if series.probe.name == finding.probe)
+    if finding is not own_finding:  # These facts concern the link that got the fault.
+        finding = replace(
+            finding, has_unchecked_work=own_finding.has_unchecked_work, only_listens=own_finding.only_listens
+        )
+    damage = [instance_damage for series in (*tested, *watchers) for instance_damage in series.damage()]
+    own_series = next(series for series in tested if series.probe.name == own_finding.probe)
     evaluation = replace(
         evaluation,
         damage=tuple(damage[:MAX_DAMAGED_INSTANCES]),
-        service_requests=_count_requests(task, worst_series),
-        service_wait_ms=_longest_wait_ms(task, worst_series),
-        connects_for_each_call=judgment.connects_for_each_call,
+        service_requests=_count_requests(task, own_series),
+        service_wait_ms=_longest_wait_ms(task, own_series),
+        connects_for_each_call=judgments[own_finding].connects_for_each_call,
     )
-    is_silent = finding.cause in _UNEXPLAINED_SILENCES or finding.result is ServiceResult.NOT_RECOVERED
-    if is_silent and any(isinstance(defect, StoppedWork) for defect in judgment.damage):
-        finding, evaluation = _with_waiting_jobs(finding, evaluation)
     stored = task.evaluation.service_finding
     if stored is not None and stored.is_failure and not finding.is_failure:
         return replace(evaluation, service_finding=stored, service_suspect=task.evaluation.service_suspect)
@@ -67,8 +70,8 @@ def with_service_finding(
             inconclusive_reason=evaluation.inconclusive_reason or confounded,
             service_finding=replace(finding, result=ServiceResult.UNKNOWN, is_failure=False),
         )
-    suspect = judgment.suspect
-    suspects = {each.suspect for series in all_series for each in series.judgments()}
+    suspect = judgment.suspect if finding.cause is judgment.finding.cause else None
+    suspects = {each.suspect for series in tested for each in series.judgments()}
     if suspect is Suspect.IDLE_LINK and len(suspects) > 1:
         suspect = None  # The link is in use if any instance calls it.
     return replace(evaluation, service_finding=finding, service_suspect=suspect)
@@ -94,22 +97,34 @@ def _count_requests(task: Task, series: ServiceSeries) -> RequestCounts:
     return max(requests, task.evaluation.service_requests, key=lambda counts: counts.total)
 
 
-def _with_waiting_jobs(finding: ServiceFinding, evaluation: Evaluation) -> tuple[ServiceFinding, Evaluation]:
-    """Combine the silence of a worker with the audit. Missing jobs prove that it had work, and may yet be done."""
-    results = tuple(map(_as_waiting_jobs, evaluation.assertions))
-    if finding.cause in _UNEXPLAINED_SILENCES and any(isinstance(result.reason, JobsNotDone) for result in results):
-        finding = replace(finding, cause=ServiceCause.WORK_STOPPED, result=ServiceResult.NOT_RECOVERED, is_failure=True)
-    return finding, replace(evaluation, assertions=results)
+def _finding_of(series: ServiceSeries, judgment: Judgment, all_series: Collection[ServiceSeries]) -> ServiceFinding:
+    """Return an instance's finding, unless that is a pass for clients whom nobody has heard."""
+    finding = judgment.finding
+    doubt = judgment.without_witness
+    if doubt is None or finding.is_failure or _has_caller_as_witness(series, all_series, frozenset()):
+        return finding
+    # A caller's own clients do not decide whether the tested service can be judged.
+    is_pass = finding.result is not ServiceResult.UNKNOWN and series.probe.watch_role is None
+    return doubt if doubt.is_failure or is_pass else finding
 
 
-def _as_waiting_jobs(result: StoredAssertionResult) -> StoredAssertionResult:
-    match result.reason:
-        case WritesVerified(load=load, lost=lost) if lost is not None:
-            return replace(result, reason=JobsNotDone(load, lost.count), passed=None)
-        case AuditReadFailed(load=load, failure=NewestRecordsMissing()):
-            return replace(result, reason=JobsNotDone(load), passed=None)
-        case _:
-            return result
+def _has_caller_as_witness(
+    series: ServiceSeries, all_series: Collection[ServiceSeries], visited: frozenset[ServiceSeries]
+) -> bool:
+    """Return whether a watched caller uses a service, and shows how its own clients fare."""
+    for caller in all_series:
+        probe = caller.probe
+        if caller in visited or (probe.watch_role, probe.watched_dependency) != (
+            "caller",
+            series.probe.watched_service,
+        ):
+            continue
+        witnesses = [judgment for judgment in caller.judgments() if judgment.is_witness]
+        if any(judgment.serves_requests or judgment.without_witness is None for judgment in witnesses):
+            return True
+        if witnesses and _has_caller_as_witness(caller, all_series, visited | {caller}):
+            return True
+    return False
 
 
 def _confound(state: ExecutionState, task: Task, failure: ServiceFinding, at_ms: int) -> Confounded | None:

@@ -14,6 +14,8 @@ from raftchaos.probes.results.service_activity import LinkActivity, LinkRole, Se
 from raftchaos.probes.spec.resolved import DEFAULT_MAX_OUTAGE_SECONDS
 
 SECOND_MS: Final = 1000
+RECENT_MS: Final = 30_000
+"""The time at the end of the records that shows how the service and its servers are doing now."""
 _MIN_OBSERVED_SHARE: Final = 0.9
 """The share of a period that records must cover before the absence of something counts as evidence."""
 _NO_LINK: Final = LinkActivity(LinkRole.DEPENDENCY)
@@ -49,6 +51,8 @@ class PeriodKind(StrEnum):
     """A fault on packets with `until: recovered`. The service has to recover while it lasts."""
     OLD_CONNECTIONS_REFUSING = auto()
     """A fault on a proxy with `until: recovered`. The old connections still carry messages."""
+    LASTING_ELSEWHERE = auto()
+    """A fault with `until: recovered`, as a watcher meets it. Its own connections are not affected."""
     LATE = auto()
     """An attempt that was not active in time. It may have acted, so its harm counts, but it supports no pass."""
     SWITCH = auto()
@@ -80,7 +84,30 @@ class FaultPeriod(NamedTuple):
     @property
     def is_until_recovered(self) -> bool:
         """Whether the service has to recover while the fault lasts."""
+        return self.spoils_old_connections or self.kind is PeriodKind.LASTING_ELSEWHERE
+
+    @property
+    def spoils_old_connections(self) -> bool:
+        """Whether the service has to give up the connections that it had at the start."""
         return self.kind in (PeriodKind.OLD_CONNECTIONS_DEAD, PeriodKind.OLD_CONNECTIONS_REFUSING)
+
+
+class CheckEvidence(NamedTuple):
+    """What the checks and audits of a task show beyond their own results."""
+
+    ports: frozenset[int] = frozenset()
+    """The ports to which checks keep a connection."""
+    has_met_fault: bool = False
+    """Whether such a check has suffered from the faults, or an objective measures the real clients."""
+    last_job_done_ms: int = 0
+    """The latest time at which the audits have seen a job finish, or 0 if there is none."""
+
+
+class WatchedService(NamedTuple):
+    """A caller of the tested service, or the tested service in its other instances."""
+
+    name: str
+    is_caller: bool
 
 
 class Expectations(NamedTuple):
@@ -94,8 +121,10 @@ class Expectations(NamedTuple):
     """The time that the service gets under the latest fault with `until: recovered`."""
     tolerated_outage_ms: int | None = None
     """For how long answers may be bad under the faults, or None if they need not stay good."""
-    has_checks_under_faults: bool = False
-    """Whether pages or objectives of the experiment must stay good under the faults, too."""
+    watcher: WatchedService | None = None
+    """The service, if it gets no fault. It can fail the task, but need not meet a fault."""
+    has_other_instances: bool = False
+    checks: CheckEvidence = CheckEvidence()
     keeps_received_sizes: bool = True
     """False if a redirect leads the calls through a proxy, which may join or split the dependency's messages."""
     keeps_sent_sizes: bool = True

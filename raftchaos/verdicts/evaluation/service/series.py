@@ -1,7 +1,7 @@
 """The records of one `service` probe in one task, and their judgment in the terms of the evaluator."""
 
 from bisect import insort
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -34,7 +34,16 @@ from raftchaos.verdicts.evaluation.probe_series import ProbeSeries
 from raftchaos.verdicts.evaluation.recovery import until_recovered_limit_ms
 from raftchaos.verdicts.evaluation.samples import ProbeSample
 from raftchaos.verdicts.evaluation.service.judge import Judgment, judge_service
-from raftchaos.verdicts.evaluation.service.records import Body, Expectations, FaultPeriod, PeriodKind, Second, between
+from raftchaos.verdicts.evaluation.service.records import (
+    Body,
+    CheckEvidence,
+    Expectations,
+    FaultPeriod,
+    PeriodKind,
+    Second,
+    WatchedService,
+    between,
+)
 from raftchaos.verdicts.evaluation.windows import FaultWindow
 
 _MAX_INSTANCES: Final = 64
@@ -81,6 +90,7 @@ class ServiceSeries(ProbeSeries):
         self._node_beyond_limit: str | None = None
         self._task: Task | None = None
         self._runs: Sequence[Run] = ()
+        self.checks = CheckEvidence()
         self.earlier_damage: Mapping[DamageKey, StoredDamage] = {}
         """What earlier tasks had left broken when the first fault began, in any service."""
 
@@ -254,16 +264,22 @@ class ServiceSeries(ProbeSeries):
         runs = [run for run in self._runs if 0 < _began_ms(run) <= until_ms]
         if orchestration.mode is CoordinationMode.SEQUENTIAL and any(run.node == node for run in runs):
             runs = [run for run in runs if run.node == node]
+        service = self.probe.watched_service
+        role = self.probe.watch_role
+        is_redirected = bool(orchestration.redirects) and role is None
+        watching_probes = len(
+            {each.watch_role for each in orchestration.steady_state if each.watched_service == service}
+        )
         expectations = Expectations(
             probe=self.probe.name,
             dependency=self.probe.watched_dependency,
             recovery_ms=int(1000 * orchestration.recovery_timeout_seconds),
             tolerated_outage_ms=1000 * self.probe.max_outage_seconds if ProbePhase.CHAOS in self.probe.during else None,
-            has_checks_under_faults=any(
-                probe.judges_fault_windows and not probe.traits.is_safeguard for probe in orchestration.steady_state
-            ),
-            keeps_received_sizes=not orchestration.redirects,
-            keeps_sent_sizes=not (orchestration.redirects and Consent.DISABLE_TLS in orchestration.consents),
+            watcher=None if role is None else WatchedService(service or "", is_caller=role == "caller"),
+            has_other_instances=len(self._instances) > 1 or watching_probes > 1,
+            checks=self.checks,
+            keeps_received_sizes=not is_redirected,
+            keeps_sent_sizes=not (is_redirected and Consent.DISABLE_TLS in orchestration.consents),
             unrelated_outage_ms=1000 * self.probe.max_outage_seconds,
             is_last_recovery=task.recovering_since_ms > 0,
             check_bodies=self._check_bodies,
@@ -278,7 +294,23 @@ class ServiceSeries(ProbeSeries):
             if last_run.survival is Survival.SURVIVED:
                 limit_ms = MAX_INT64  # The run may drain beyond the limit, and what fails then is due to its end.
             expectations = expectations._replace(until_recovered_ms=limit_ms)
-        return _fault_periods(task, runs, self.probe.watched_service, node), expectations
+        periods = _fault_periods(task, runs, service, node)
+        if role is not None:
+            restarting_steps = {
+                step.name for step in orchestration.steps if step.restarted_services or step.also_restarted
+            }
+            periods = [_as_met_by_watcher(period, restarting_steps) for period in periods]
+        return periods, expectations
+
+
+def _as_met_by_watcher(period: FaultPeriod, restarting_steps: Collection[str]) -> FaultPeriod:
+    """Return a period for a service whose own connections get no fault. A restart behind it excuses its answers too."""
+    return period._replace(
+        kind=PeriodKind.LASTING_ELSEWHERE if period.is_until_recovered else period.kind,
+        restarts_service=period.step in restarting_steps,
+        breaks_lookups=False,
+        spares_new_connections=False,
+    )
 
 
 def _read_back_prefixes(task: Task) -> tuple[str, ...]:

@@ -7,11 +7,9 @@ from collections.abc import Sequence
 from typing import Final
 
 from raftchaos.experiments.reasons.service import ServiceCause, Suspect
-from raftchaos.verdicts.evaluation.service.records import FaultPeriod, PeriodKind, Second, between
+from raftchaos.verdicts.evaluation.service.records import RECENT_MS, FaultPeriod, PeriodKind, Second, between
 from raftchaos.verdicts.evaluation.service.work import RETRY_FACTOR, UNACKNOWLEDGED_MS
 
-_RECENT_MS: Final = 30_000
-"""The time before the limit that shows what keeps the service from recovering."""
 _MIN_REQUESTS: Final = 10
 """With fewer requests, the calls for each of them depend too much on which routes they were for."""
 _CAUSES_WITH_BAD_ANSWERS: Final = (ServiceCause.STILL_FAILING, ServiceCause.RECOVERED_LATE)
@@ -21,8 +19,10 @@ def find_suspect(
     cause: ServiceCause, seconds: Sequence[Second], baseline: Sequence[Second], fault: FaultPeriod
 ) -> Suspect | None:
     """Return the suspect for a service that has not recovered, if any. `seconds` end at the time limit."""
-    recent = between(seconds, max(fault.start_ms, seconds[-1].end_ms - _RECENT_MS))
+    recent = between(seconds, max(fault.start_ms, seconds[-1].end_ms - RECENT_MS))
     if cause is ServiceCause.KEPT_DEAD_CONNECTIONS:
+        if any(second.link().is_http2 for second in baseline):
+            return Suspect.HTTP2_WITHOUT_PINGS
         is_waiting = any(second.link().unacknowledged_ms >= UNACKNOWLEDGED_MS for second in recent)
         return Suspect.UNACKNOWLEDGED_DATA if is_waiting else None
     # Under a fault that lasts, it is the fault that makes calls fail.

@@ -3,11 +3,12 @@
 A *stream* is one direction of a link. A *kind* is the messages of about one size in one stream, which tells jobs from
 heartbeats. Kinds are measured in *busy slots*, the half seconds in which they occur, so that a burst counts once.
 
-Only the total silence of a steady kind shows that work has stopped. A lower rate never counts, because no threshold
-separates it from the chance variation of real traffic.
+A kind that does not come back is only a *suspicion*, since its producer may have paused, and sizes change. The checks,
+a revert or a restart have to settle it. A lower rate never counts, because no threshold separates it from chance.
 """
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 from itertools import pairwise
 from typing import Final, NamedTuple
 
@@ -27,7 +28,7 @@ from raftchaos.verdicts.evaluation.service.records import (
 )
 
 _SLOT_MS: Final = 500
-_STEADY_SLOTS: Final = 8
+_STEADY_SLOTS: Final = 4
 _GAPS_PER_BASELINE: Final = 3.5
 """A steady kind has no gap longer than the baseline divided by this."""
 _MAX_CLASS_GAP: Final = 2
@@ -42,15 +43,9 @@ _MIN_IRREGULAR_SPAN_MS: Final = 3000
 _RUN_UP_GAPS: Final = 3
 """A kind ran up to a fault if it was busy twice within this many of its longest gaps, plus as many seconds."""
 _RESUMED_SLOTS: Final = 3
-_REPLACEMENT_SLOTS: Final = 5
-_RECENT_MS: Final = 45_000
 _MAX_BACKOFF_MS: Final = 70_000
 """A client that has not tried to connect for this long has given up. Backoffs commonly end at a minute."""
 _MAX_REPLIES_PER_REQUEST: Final = 1.2
-_MAX_FAULT_SHARE: Final = 0.15
-"""A pause of a producer begins at a random time, so this bounds the chance that it begins during the faults."""
-_RESUBSCRIPTION_MS: Final = 3000
-"""The time after a fault in which a subscriber would miss the last messages before a pause, as it is reconnecting."""
 _RECONNECTION_MS: Final = 3000
 """The time after the loss of its connections in which a client that keeps them open tries to restore them."""
 UNACKNOWLEDGED_MS: Final = 1000
@@ -131,14 +126,12 @@ class Kind(NamedTuple):
 class WorkBaseline(NamedTuple):
     """The traffic of a service before the first fault."""
 
-    start_ms: int
-    first_fault_ms: int
     kinds: tuple[Kind, ...]
     """The steady kinds, and the irregular ones where they are all the work that the dependency's link shows."""
     faulted_kinds: tuple[Kind, ...]
     """Those on the links that get the faults."""
-    polled_links: frozenset[Link]
-    """The links on which the service receives only what it has asked for."""
+    is_polled: bool
+    """Whether the dependency sends only what the service has asked for."""
     connections: int
     """The least number of open connections to the dependency."""
 
@@ -156,8 +149,7 @@ class WorkBaseline(NamedTuple):
     def only_listens(self) -> bool:
         """Whether the service keeps a connection on which the dependency sends data unasked, and never calls it."""
         streams = {kind.stream for kind in self.kinds if kind.stream.link == _DEPENDENCY}
-        is_unasked = _DEPENDENCY not in self.polled_links
-        return self.connections > 0 and is_unasked and streams == {Stream(_DEPENDENCY, is_sent=False)}
+        return self.connections > 0 and not self.is_polled and streams == {Stream(_DEPENDENCY, is_sent=False)}
 
 
 def _traffic(seconds: Sequence[Second]) -> _Traffic:
@@ -184,9 +176,7 @@ def _total(all_counts: Iterable[MessageCount]) -> int:
 # ---- Before the faults
 
 
-def learn_work(
-    baseline: Sequence[Second], first_fault_ms: int, expectations: Expectations, *, serves_requests: bool
-) -> WorkBaseline:
+def learn_work(baseline: Sequence[Second], expectations: Expectations, *, serves_requests: bool) -> WorkBaseline:
     """Return the kinds of message in these seconds. `serves_requests` says that requests call the dependency."""
     start_ms = baseline[0].end_ms - SECOND_MS
     traffic = _traffic(baseline)
@@ -198,19 +188,16 @@ def learn_work(
         keeps_sizes = expectations.keeps_sent_sizes if stream.is_sent else expectations.keeps_received_sizes
         stream_kinds = _learn_kinds(stream, traffic, start_ms, baseline[-1].end_ms, keeps_sizes or not is_faulted)
         has_steady_work = any(kind.is_steady and kind.typical_class > _ENCRYPTED_PING_CLASS for kind in stream_kinds)
-        if has_steady_work or serves_requests or not is_faulted:
+        if has_steady_work or serves_requests or not is_faulted or expectations.watcher:
             stream_kinds = [kind for kind in stream_kinds if kind.is_steady]
         kinds += stream_kinds
         if is_faulted:
             faulted_kinds += stream_kinds
-    polled_links = frozenset(link for link in traffic if _is_polled(link, traffic))
     connections = min(second.link().open_connections for second in baseline[-3:])
     return WorkBaseline(
-        start_ms=start_ms,
-        first_fault_ms=first_fault_ms,
         kinds=tuple(kinds),
         faulted_kinds=tuple(faulted_kinds),
-        polled_links=polled_links,
+        is_polled=_DEPENDENCY in traffic and _is_polled(_DEPENDENCY, traffic),
         connections=connections,
     )
 
@@ -279,8 +266,7 @@ def judge_recovery(
     fault: FaultPeriod,
     since_ms: int,
     silence_ms: int,
-    *,
-    may_need_no_calls: bool,
+    expectations: Expectations,
 ) -> Recovery:
     """Return whether each kind of message is back.
 
@@ -289,11 +275,10 @@ def judge_recovery(
         usual: The traffic before the first fault.
         fault: The fault from which the service has to recover.
         since_ms: The time from which it could recover.
-        silence_ms: For how long a steady kind must be silent to count as stopped.
-        may_need_no_calls: Whether the service's requests explain a silence.
+        silence_ms: For how long a call may hang on a dead connection.
     """
     now_ms = seconds[-1].end_ms
-    is_under_fault = fault.is_until_recovered and since_ms < fault.end_ms
+    is_under_fault = fault.spoils_old_connections and since_ms < fault.end_ms
     waiting_ms = seconds[-1].link().unacknowledged_ms if is_under_fault else 0
     # A pool may find its dead connections one by one, so only a long wait on one of them proves anything.
     if waiting_ms >= silence_ms:
@@ -308,29 +293,56 @@ def judge_recovery(
 
     # The first second may still hold what was under way when the fault ended.
     traffic = _traffic(between(seconds, since_ms + SECOND_MS))
-    kinds = running_kinds(seconds, usual, fault.onset_ms)
+    kinds = [kind for kind in running_kinds(seconds, usual, fault.onset_ms) if not _is_dismissed(kind, expectations)]
     slots = {kind: kind.busy_slots(traffic) for kind in kinds}
     missing = [kind for kind in kinds if len(slots[kind]) < (_RESUMED_SLOTS if kind.is_steady else 1)]
     if not missing:
         paused = [kind for kind in kinds if kind.is_steady and slots[kind][0] - since_ms > 2 * kind.longest_gap_ms]
         return Recovery(dead_connection, max((slots[kind][0] for kind in paused), default=0))
+    if _is_vouched_for_by_audit(kinds, missing, since_ms, expectations):
+        return Recovery(dead_connection)
 
-    silent = [kind for kind in missing if not slots[kind] or slots[kind][-1] < now_ms - silence_ms]
-    state = _AfterFault(seconds, usual, fault, since_ms, kinds, [kind for kind in silent if kind.is_steady])
+    stopped = [kind for kind in missing if kind.is_steady]
+    main_kind = max(stopped or missing, key=lambda kind: (kind.stream.link == _DEPENDENCY, kind.typical_class))
+    evidence = Evidence(
+        ServiceCause.WORK_NOT_SEEN, _label(main_kind.stream, main_kind.typical_class), duration_ms=now_ms - since_ms
+    )
     if not is_observed(seconds, max(since_ms, now_ms - silence_ms), now_ms, completely=True):
-        cause = ServiceCause.NOT_OBSERVED
-    elif state.has_stopped_listening(silent):
-        cause = state.failure_cause()
-    elif not state.stopped or may_need_no_calls or state.may_have_no_work():
-        cause = ServiceCause.WORK_NOT_SEEN
-    elif state.may_wait_for_producer():
-        cause = ServiceCause.PRODUCER_MAY_HAVE_PAUSED
-    else:
-        cause = state.failure_cause()
-    main_kind = max(state.stopped or missing, key=lambda kind: (kind.stream.link == _DEPENDENCY, kind.typical_class))
-    evidence = Evidence(cause, _label(main_kind.stream, main_kind.typical_class), duration_ms=now_ms - since_ms)
-    damage = () if cause is ServiceCause.NOT_OBSERVED else tuple(map(_as_defect, state.stopped))
-    return Recovery(evidence, damage=damage)
+        return Recovery(replace(evidence, cause=ServiceCause.NOT_OBSERVED))
+    if usual.only_listens and any(kind.stream.link == _DEPENDENCY for kind in missing):
+        evidence = replace(evidence, cause=_why_nothing_arrives(seconds, fault, since_ms))
+    return Recovery(evidence, damage=tuple(map(_as_defect, stopped)))
+
+
+def _is_dismissed(kind: Kind, expectations: Expectations) -> bool:
+    return any(
+        (dismissed.role, dismissed.port) == kind.stream.link
+        and dismissed.is_sent == kind.stream.is_sent
+        and dismissed.first_size_class <= kind.typical_class <= dismissed.last_size_class
+        for dismissed in expectations.dismissed_work
+    )
+
+
+def _is_vouched_for_by_audit(
+    kinds: Sequence[Kind], missing: Sequence[Kind], since_ms: int, expectations: Expectations
+) -> bool:
+    """Return whether jobs are done again, and this instance may be the one that does them.
+
+    It is not, if it has lost all of its work with the dependency. Another instance would hide that it has lost some.
+    """
+    work = {kind for kind in kinds if kind.stream.link == _DEPENDENCY and kind.typical_class > _PING_CLASS}
+    may_do_jobs = not expectations.has_other_instances and not (work and work.issubset(missing))
+    return may_do_jobs and expectations.checks.last_job_done_ms > since_ms + SECOND_MS
+
+
+def _why_nothing_arrives(seconds: Sequence[Second], fault: FaultPeriod, since_ms: int) -> ServiceCause:
+    """Return the proof that a listener can no longer receive anything, however rare that is, or else the suspicion."""
+    if any(second.link().attempts for second in between(seconds, max(since_ms, seconds[-1].end_ms - _MAX_BACKOFF_MS))):
+        return ServiceCause.WORK_NOT_SEEN
+    is_under_fault = fault.kind is PeriodKind.OLD_CONNECTIONS_DEAD and since_ms < fault.end_ms
+    if is_under_fault and holds_old_connections(seconds[-1], fault):
+        return ServiceCause.KEPT_DEAD_CONNECTIONS
+    return ServiceCause.WORK_NOT_SEEN if seconds[-1].link().open_connections else ServiceCause.NOT_RECONNECTED
 
 
 def has_gone_on(seconds: Sequence[Second], usual: WorkBaseline, since_ms: int) -> bool:
@@ -401,7 +413,7 @@ def is_dependency_unused(recent: Sequence[Second], usual: WorkBaseline) -> bool:
     kinds = [kind for kind in usual.kinds if kind.stream == Stream(_DEPENDENCY, is_sent=True)]
     traffic = _traffic(recent)
     is_silent = [not kind.busy_slots(traffic) for kind in kinds if kind.typical_class > _PING_CLASS]
-    return bool(is_silent) and all(is_silent) and _DEPENDENCY in usual.polled_links
+    return bool(is_silent) and all(is_silent) and usual.is_polled
 
 
 def is_link_idle(seconds: Sequence[Second], first_fault: FaultPeriod) -> bool:
@@ -471,88 +483,6 @@ def has_left_old_connections_unused(seconds: Sequence[Second], fault: FaultPerio
         return False
     links = (second.link() for second in between(seconds, fault.onset_ms, fault.end_ms))
     return not any(link.unacknowledged_ms or link.abandoned_wait_ms >= _MIN_TIMEOUT_MS for link in links)
-
-
-class _AfterFault(NamedTuple):
-    """The traffic of a service some of whose kinds have not come back."""
-
-    seconds: Sequence[Second]
-    usual: WorkBaseline
-    fault: FaultPeriod
-    since_ms: int
-    kinds: Sequence[Kind]
-    stopped: Collection[Kind]
-    """The steady kinds that are silent."""
-
-    @property
-    def _holds_dead_connections(self) -> bool:
-        is_under_fault = self.fault.kind is PeriodKind.OLD_CONNECTIONS_DEAD and self.since_ms < self.fault.end_ms
-        return is_under_fault and holds_old_connections(self.seconds[-1], self.fault)
-
-    def _connections(self, link: Link) -> int:
-        """Return the number of open connections, or 0 if they may all be dead."""
-        if link == _DEPENDENCY and self._holds_dead_connections:
-            return 0
-        return self.seconds[-1].link(*link).open_connections
-
-    def _tries_to_connect(self) -> bool:
-        recent = between(self.seconds, max(self.since_ms, self.seconds[-1].end_ms - _MAX_BACKOFF_MS))
-        return any(second.link().attempts for second in recent)
-
-    def _links_without_input(self) -> set[Link]:
-        """Return the links on which a received kind has stopped, but no sent one."""
-        receiving = {kind.stream.link for kind in self.stopped if not kind.stream.is_sent}
-        return receiving - {kind.stream.link for kind in self.stopped if kind.stream.is_sent}
-
-    def has_stopped_listening(self, silent: Collection[Kind]) -> bool:
-        """Return whether data used to arrive unasked and now cannot, which is a failure however rare that data is."""
-        is_silent = self.usual.only_listens and any(kind.stream.link == _DEPENDENCY for kind in silent)
-        return is_silent and not self._connections(_DEPENDENCY) and not self._tries_to_connect()
-
-    def may_have_no_work(self) -> bool:
-        """Return whether the service's clients have left, its polls find nothing, or its messages have new sizes."""
-        if any(kind.stream.link.role is LinkRole.CLIENTS and not kind.stream.is_sent for kind in self.stopped):
-            return True
-        recent = _traffic(between(self.seconds, max(self.since_ms, self.seconds[-1].end_ms - _RECENT_MS)))
-        polled_links = self._links_without_input() & self.usual.polled_links
-        for kind in self.stopped:
-            if kind.stream.link in polled_links and kind._replace(size_classes=_ALL_CLASSES).busy_slots(recent):
-                return True
-        return all(self._is_replaced(kind, recent) for kind in self.stopped)
-
-    def _is_replaced(self, kind: Kind, recent: _Traffic) -> bool:
-        known_kinds = (other for other in self.usual.kinds if other.stream == kind.stream and other.is_steady)
-        new_classes = _ALL_CLASSES.difference(
-            range(_ENCRYPTED_PING_CLASS + 1), *(other.size_classes for other in known_kinds)
-        )
-        return len(kind._replace(size_classes=new_classes).busy_slots(recent)) >= _REPLACEMENT_SLOTS
-
-    def may_wait_for_producer(self) -> bool:
-        """Return whether a producer that paused would look the same, and had much time to do so during the faults."""
-        # A consumer that acknowledges its messages, or that blocks in a read, falls silent in both directions.
-        has_all_connections = 0 < self.usual.connections <= self._connections(_DEPENDENCY)
-        is_subscribed = any(self._connections(link) for link in self._links_without_input())
-        is_other_link = not any(kind in self.usual.faulted_kinds for kind in self.stopped)
-        if not (has_all_connections or is_subscribed or is_other_link):
-            return False
-        end_ms = self.since_ms
-        if self.fault.is_until_recovered and self.since_ms < self.fault.end_ms:
-            under_fault = between(self.seconds, self.since_ms)
-            old_times_ms = (second.end_ms for second in under_fault if holds_old_connections(second, self.fault))
-            end_ms = max(old_times_ms, default=end_ms)
-        if self.usual.only_listens:
-            end_ms += _RESUBSCRIPTION_MS
-        # Each fault follows its predecessor at once, so a pause that begins anywhere among them would get the blame.
-        return end_ms - self.usual.first_fault_ms >= _MAX_FAULT_SHARE * (end_ms - self.usual.start_ms)
-
-    def failure_cause(self) -> ServiceCause:
-        """Return why the work has stopped, as far as the connections to the dependency show it."""
-        if self._holds_dead_connections:
-            return ServiceCause.KEPT_DEAD_CONNECTIONS
-        had_calls = any(kind.stream.link == _DEPENDENCY for kind in self.kinds)
-        if had_calls and not (self._connections(_DEPENDENCY) or self._tries_to_connect()):
-            return ServiceCause.NOT_RECONNECTED
-        return ServiceCause.WORK_STOPPED
 
 
 def _as_defect(kind: Kind) -> StoppedWork:

@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -13,12 +14,26 @@ from raftchaos.common import limits
 from raftchaos.common.concealment import MASK, Concealer
 from raftchaos.common.records.record import MAX_INT64, pack
 from raftchaos.experiments.probe_summaries import RequestCounts
-from raftchaos.experiments.reasons.service import MAX_NAME_BYTES, ServiceFinding, ServiceResult, Suspect
+from raftchaos.experiments.reasons.service import (
+    MAX_NAME_BYTES,
+    MAX_WATCHER_NAME_BYTES,
+    ServiceFinding,
+    ServiceResult,
+    Suspect,
+    WatcherFinding,
+)
 from raftchaos.experiments.reasons.service import ServiceCause as Cause
 from raftchaos.probes.results.service_activity import LinkRole, ProcessEvent, ServiceActivity
 from raftchaos.verdicts.evaluation.service.findings import with_later_exits
 from raftchaos.verdicts.evaluation.service.judge import Judgment, judge_service
-from raftchaos.verdicts.evaluation.service.records import Expectations, FaultPeriod, PeriodKind, Second
+from raftchaos.verdicts.evaluation.service.records import (
+    CheckEvidence,
+    Expectations,
+    FaultPeriod,
+    PeriodKind,
+    Second,
+    WatchedService,
+)
 from raftchaos.verdicts.wording.service_sentences import advise_on_finding, describe_finding
 from tests.support.paths import REPOSITORY_ROOT
 from tests.support.service_records import (
@@ -124,6 +139,7 @@ FAILED = {"good": 0, "server_errors": 2}
 ONE_ERROR = activity(page(good=1, server_errors=1), CALLS)
 BUSY_CALLS = link((40,) * 30, (60,) * 30)
 SHOP_WITH_THREAD = activity(page(), CALLS, background_calls=1)
+SHOP_WITH_JOBS = every(5, activity(page(), link((40, 700), (60, 400)), background_calls=1), SHOP)
 ON_OLD_CONNECTION = activity(page(), link((40,), (60,), **OLD))
 HIDING_REFUSALS = replace(ON_OLD_CONNECTION, refused_calls=1)
 
@@ -202,24 +218,20 @@ FAILURES = {
         Cause.CRASHED,
     ),
     # Work
-    "a thread dies beside the heartbeats": (Sample(TWO_THREADS, RECONNECTING, HEARTBEATS, 65), Cause.WORK_STOPPED),
-    "only heartbeats replace the jobs": (Sample(WORKER, RECONNECTING, HEARTBEATS), Cause.WORK_STOPPED),
-    "it gives up": (Sample(WORKER, RECONNECTING, activity(), 65), Cause.NOT_RECONNECTED),
-    "a subscription is lost": (Sample(SUBSCRIBER, RECONNECTING, CONNECTED, before_seconds=50), Cause.WORK_STOPPED),
-    "it only shakes hands": (
-        Sample(WORKER, RECONNECTING, activity(link((30,), (200,), in_handshake=True, open_connections=0, attempts=1))),
-        Cause.WORK_STOPPED,
-    ),
     "a listener for rare events never returns": (
         Sample(every(12, SUBSCRIBER, CONNECTED), activity(), activity()),
         Cause.NOT_RECONNECTED,
     ),
-    "a thread stops with the calls of the pages": (Sample(SHOP_WITH_THREAD, CACHED, CACHED), Cause.NOT_RECONNECTED),
     # Under the fault. The revert repairs each of these.
     "a subscriber has no keep-alive": (
         Sample(SUBSCRIBER, activity(link(**OLD)), SUBSCRIBER, 130, FAILOVER),
         Cause.KEPT_DEAD_CONNECTIONS,
     ),
+    "a worker waits on a dead connection": (
+        Sample(WORKER, activity(link(**OLD)), WORKER, 130, FAILOVER),
+        Cause.KEPT_DEAD_CONNECTIONS,
+    ),
+    "a worker keeps trying an old address": (Sample(WORKER, RECONNECTING, WORKER, 130, FAILOVER), Cause.WORK_STOPPED),
     "one thread waits on a dead connection": (
         Sample(SHOP, stuck_call, SHOP, 130, FAILOVER),
         Cause.KEPT_DEAD_CONNECTIONS,
@@ -251,6 +263,20 @@ FAILURES = {
         Cause.KEPT_READ_ONLY_CONNECTIONS,
     ),
 }
+
+SUSPECTED = {
+    "a thread dies beside the heartbeats": Sample(TWO_THREADS, RECONNECTING, HEARTBEATS, 65),
+    "only heartbeats replace the jobs": Sample(WORKER, RECONNECTING, HEARTBEATS),
+    "it gives up": Sample(WORKER, RECONNECTING, activity(), 65),
+    "a subscription is lost": Sample(SUBSCRIBER, RECONNECTING, CONNECTED),
+    "it only shakes hands": Sample(
+        WORKER, RECONNECTING, activity(link((30,), (200,), in_handshake=True, open_connections=0, attempts=1))
+    ),
+    "a thread stops with the calls of the pages": Sample(SHOP_WITH_THREAD, CACHED, CACHED),
+    "the runner of a job every 5 s dies": Sample(SHOP_WITH_JOBS, FAILING_SHOP, SHOP, before_seconds=26),
+    "the revert of a failover does not help": Sample(WORKER, activity(link(**OLD)), CONNECTED, 130, FAILOVER),
+}
+"""Services whose traffic has stopped as it would if there were no work."""
 
 SOUND = {
     # Answers
@@ -347,6 +373,10 @@ SOUND = {
         Sample(activity(page(), link((6, 40), (7, 60)), background_calls=1), CACHED, activity(*CACHED.routes, PINGS)),
         Cause.DEPENDENCY_AVOIDED,
     ),
+    "it no longer writes to its cache": (
+        Sample(activity(page(), link((40, 900), (60,))), SHOP, SHOP),
+        Cause.REQUESTS_WELL,
+    ),
     # Evidence for "survived"
     "the end of an answer was not seen": (
         Sample(SHOP, activity(page(unverified=1), CALLS), SHOP, 15),
@@ -373,16 +403,8 @@ SOUND = {
     "no request comes during the fault": (Sample(SHOP, activity(), SHOP, 15), Cause.FAULT_NOT_MET),
     "nothing happens": (Sample(CONNECTED, CONNECTED, CONNECTED), Cause.NO_TRAFFIC),
     "there are only heartbeats": (Sample(HEARTBEATS, RECONNECTING, HEARTBEATS), Cause.NO_TRAFFIC),
-    "encrypted answers had to stay good": (
-        Sample(TLS_SERVER, TLS_SERVER, TLS_SERVER, 15, expectations=OPTIONAL),
-        Cause.ANSWERS_UNREADABLE,
-    ),
     "only the health check is not encrypted": (
         Sample(*[activity(page("GET /health"), *TLS_SERVER.links)] * 3, fault_seconds=15),
-        Cause.WORK_RESUMED,
-    ),
-    "pages check the encrypted answers": (
-        Sample(TLS_SERVER, TLS_SERVER, TLS_SERVER, 15, expectations={**OPTIONAL, "has_checks_under_faults": True}),
         Cause.WORK_RESUMED,
     ),
     # Processes
@@ -422,15 +444,15 @@ SOUND = {
         Sample(every(12, SUBSCRIBER, CONNECTED), activity(), CONNECTED),
         Cause.WORK_NOT_SEEN,
     ),
-    "a producer pauses": (Sample(SUBSCRIBER, RECONNECTING, CONNECTED, 65), Cause.PRODUCER_MAY_HAVE_PAUSED),
+    "a producer pauses": (Sample(SUBSCRIBER, RECONNECTING, CONNECTED, 65), Cause.WORK_NOT_SEEN),
     "a producer that was hardly observed pauses": (
         Sample(SUBSCRIBER, RECONNECTING, CONNECTED),
-        Cause.PRODUCER_MAY_HAVE_PAUSED,
+        Cause.WORK_NOT_SEEN,
     ),
-    "there is nothing to acknowledge": (Sample(WORKER, RECONNECTING, CONNECTED, 65), Cause.PRODUCER_MAY_HAVE_PAUSED),
+    "there is nothing to acknowledge": (Sample(WORKER, RECONNECTING, CONNECTED, 65), Cause.WORK_NOT_SEEN),
     "an unrelated batch ends": (
         Sample(activity(CALLS, link((500,), (9,), **STORE)), RECONNECTING, activity(CALLS), 65),
-        Cause.PRODUCER_MAY_HAVE_PAUSED,
+        Cause.WORK_NOT_SEEN,
     ),
     "packets were lost": (Sample(WORKER, RECONNECTING, activity(is_incomplete=True)), Cause.NOT_OBSERVED),
     "its time is not over": (Sample(WORKER, RECONNECTING, activity(), after_seconds=80), Cause.STILL_OBSERVING),
@@ -462,6 +484,98 @@ def test_a_weak_service_fails_for_its_own_cause(name: str) -> None:
     sample, cause = FAILURES[name]
     finding = judge(sample).finding
     assert (finding.cause, finding.is_failure) == (cause, True)
+
+
+@pytest.mark.parametrize("name", SUSPECTED)
+def test_stopped_traffic_alone_is_a_suspicion_that_a_restart_can_test(name: str) -> None:
+    judgment = judge(SUSPECTED[name])
+    assert (judgment.finding.cause, judgment.finding.is_failure) == (Cause.WORK_NOT_SEEN, False)
+    assert judgment.damage
+
+
+@pytest.mark.parametrize("name", SUSPECTED)
+def test_traffic_that_a_restart_has_not_brought_back_is_not_expected(name: str) -> None:
+    dismissed = SUSPECTED[name]._replace(expectations={"dismissed_work": judge(SUSPECTED[name]).damage})
+    assert judge(dismissed).damage == ()
+
+
+@pytest.mark.parametrize(
+    ("name", "expectations", "is_cleared"),
+    [
+        ("the runner of a job every 5 s dies", {}, True),
+        ("the runner of a job every 5 s dies", {"has_other_instances": True}, False),
+        ("the runner of a job every 5 s dies", {"checks": CheckEvidence(last_job_done_ms=27_000)}, False),
+        ("only heartbeats replace the jobs", {}, False),
+    ],
+    ids=["it may do the jobs", "another instance may", "the last job came before the revert", "it does nothing"],
+)
+def test_finished_jobs_clear_an_instance_only_if_it_may_have_done_them(name, expectations, is_cleared) -> None:
+    expectations = {"checks": CheckEvidence(last_job_done_ms=100_000), **expectations}
+    assert (judge(SUSPECTED[name]._replace(expectations=expectations)).objection is None) == is_cleared
+
+
+CHECKED = {"checks": CheckEvidence(frozenset({443}))}
+
+
+def tls_front(**turns: int) -> ServiceActivity:
+    return activity(CALLS, link((900,), (300,), turns=page("a call to port 443", **turns), **TLS_CLIENTS))
+
+
+def hanging_tls_clients(pending: int) -> Phase:
+    turns = partial(page, "a call to port 443", good=0, pending=pending)
+    return lambda age: activity(link(), link((), (300,), turns=turns(oldest_pending_ms=1000 * age), **TLS_CLIENTS))
+
+
+@pytest.mark.parametrize(
+    ("during", "expectations", "cause"),
+    [
+        pytest.param(tls_front(), {}, Cause.ANSWERS_UNREADABLE, id="no check"),
+        pytest.param(tls_front(), CHECKED, None, id="a check of the same port"),
+        pytest.param(
+            tls_front(), {"checks": CheckEvidence(frozenset({80}))}, Cause.ANSWERS_UNREADABLE, id="of another"
+        ),
+        pytest.param(tls_front(), {"checks": CheckEvidence(frozenset({80}), True)}, None, id="one that met the fault"),
+        pytest.param(tls_front(slowest_ms=8000), CHECKED, Cause.ANSWERS_UNREADABLE, id="only the clients wait"),
+        pytest.param(hanging_tls_clients(30), {}, Cause.REQUESTS_HUNG, id="clients hang"),
+        pytest.param(hanging_tls_clients(1), {}, Cause.ANSWERS_UNREADABLE, id="one message needs no reply"),
+    ],
+)
+def test_clients_that_cannot_be_read_need_a_witness(during, expectations, cause) -> None:
+    doubt = judge(Sample(tls_front(), during, tls_front(), 20, expectations=expectations)).without_witness
+    assert (doubt and doubt.cause) == cause
+
+
+def test_a_scraper_under_tls_needs_no_witness() -> None:
+    scraped = every(10, activity(page(), *TLS_SERVER.links), SHOP)
+    assert judge(Sample(scraped, scraped, scraped)).without_witness is None
+
+
+@pytest.mark.parametrize(("expectations", "cause"), [(CHECKED, Cause.WORK_RESUMED), ({}, Cause.WORK_NOT_SEEN)])
+def test_a_check_clears_a_front_one_of_whose_clients_has_left(expectations, cause) -> None:
+    with_batch = activity(link((40, 2000), (60,)), link((900,), (300, 2200), **TLS_CLIENTS))
+    assert judge(Sample(with_batch, RECONNECTING, TLS_SERVER, expectations=expectations)).finding.cause is cause
+
+
+CALLER = {"watcher": WatchedService("shop", is_caller=True)}
+
+
+@pytest.mark.parametrize(
+    ("sample", "cause"),
+    [
+        pytest.param(Sample(SHOP, FAILING_SHOP, FAILING_SHOP), Cause.STILL_FAILING, id="it stays broken"),
+        pytest.param(Sample(SHOP, waiting(link()), SHOP, 20), Cause.REQUESTS_HUNG, id="it hangs"),
+        pytest.param(Sample(SHOP, FAILING_SHOP, SHOP), Cause.ANSWERS_FAILED, id="it recovers"),
+        pytest.param(Sample(CONNECTED, CONNECTED, CONNECTED), Cause.REQUESTS_WELL, id="it is idle"),
+        pytest.param(SUSPECTED["the runner of a job every 5 s dies"], Cause.WORK_NOT_SEEN, id="its work stops"),
+        pytest.param(
+            Sample(*[ON_OLD_CONNECTION] * 3, 130, PeriodKind.LASTING_ELSEWHERE), Cause.REQUESTS_WELL, id="a failover"
+        ),
+    ],
+)
+def test_a_caller_can_fail_a_task_but_need_not_meet_the_fault(sample, cause) -> None:
+    finding = judge(sample._replace(expectations=CALLER)).finding
+    assert finding.cause is cause
+    assert "at the caller shop" in describe_finding(finding)
 
 
 @pytest.mark.parametrize("name", SOUND)
@@ -551,7 +665,7 @@ def test_a_service_that_is_not_broken_leaves_no_damage(name: str) -> None:
 def test_the_end_of_a_redirect_does_not_make_a_silent_worker_recover() -> None:
     switches = [FaultPeriod(None, at_ms, at_ms + 1000, PeriodKind.SWITCH) for at_ms in (30_000, 130_000)]
     judgment = judge_service(records((WORKER, 30), (activity(), 200)), switches, Expectations("shop", "redis"))
-    assert judgment.finding.cause is Cause.NOT_RECONNECTED
+    assert judgment.finding.cause is Cause.WORK_NOT_SEEN
 
 
 @pytest.mark.parametrize(("at_start", "at_end"), [(True, False), (False, True), (True, True)])
@@ -627,12 +741,6 @@ def test_a_restart_is_counted_whatever_the_cause_is() -> None:
     assert judge(SOUND["it always restarts"][0]).finding.restarts == 1
 
 
-def test_a_pause_that_begins_among_repeated_faults_is_no_lost_subscription() -> None:
-    seconds = records((SUBSCRIBER, 50), (RECONNECTING, 3), (SUBSCRIBER, 7), (RECONNECTING, 3), (CONNECTED, 100))
-    faults = [FaultPeriod("outage 1", 50_000, 53_000), FaultPeriod("outage 2", 60_000, 63_000)]
-    assert judge_service(seconds, faults, Expectations("shop", "redis")).finding.cause is Cause.PRODUCER_MAY_HAVE_PAUSED
-
-
 def test_an_idle_pool_has_not_recovered_from_a_failover_that_it_has_not_met() -> None:
     seconds = records((CONNECTED, BASELINE_SECONDS + 20))
     fault = FaultPeriod("failover", 1000 * BASELINE_SECONDS, MAX_INT64, FAILOVER)
@@ -699,9 +807,9 @@ def test_a_gap_in_the_records_rules_out_a_survival() -> None:
         (SHOP, 25),
         (LATE, 25),
         (WORKER, 25),
-        (SUBSCRIBER, 50),
-        (switch(SUBSCRIBER, 43, CONNECTED), 57),
-        (every(12, TWO_THREADS, HEARTBEATS), 50),
+        (SUBSCRIBER, 25),
+        (switch(SUBSCRIBER, 19, CONNECTED), 50),
+        (every(12, TWO_THREADS, HEARTBEATS), 48),
         (HEARTBEATS, 50),
         (CACHED, 50),
         (CONNECTED, 90),
@@ -770,7 +878,7 @@ def test_a_streak_of_good_answers_is_needed_after_an_error_and_after_the_last_fa
 @pytest.mark.parametrize(
     ("before", "harm", "after", "cause"),
     [
-        (TWO_THREADS, HEARTBEATS, HEARTBEATS, Cause.WORK_STOPPED),
+        (TWO_THREADS, HEARTBEATS, HEARTBEATS, Cause.WORK_NOT_SEEN),
         (SHOP, restart(page(good=0, cut_off=1)), SHOP, Cause.CRASHED),
     ],
 )
@@ -792,7 +900,7 @@ def test_the_baseline_of_the_preceding_task_hides_no_broken_service() -> None:
 def test_the_baseline_of_the_preceding_task_shows_that_work_has_stopped() -> None:
     before = switch(from_earlier_task(TWO_THREADS), 50, TWO_THREADS)
     only_heartbeats = activity(link((6,), (7,), open_connections=2))
-    assert judge(Sample(before, RECONNECTING, only_heartbeats, before_seconds=55)).finding.cause is Cause.WORK_STOPPED
+    assert judge(Sample(before, RECONNECTING, only_heartbeats, before_seconds=55)).finding.cause is Cause.WORK_NOT_SEEN
 
 
 @pytest.mark.parametrize(("service", "cause"), [(DEAD, Cause.NOT_RUNNING), (FAILING_SHOP, Cause.FAILING_BEFORE)])
@@ -837,6 +945,9 @@ def test_every_finding_has_words_and_fits_into_the_log(cause: Cause) -> None:
     assert describe_finding(finding).isprintable()
     assert advise_on_finding(finding) or cause in (Cause.REQUESTS_WELL, Cause.WORK_RESUMED)
     assert len(pack(finding)) <= limits.MAX_SERVICE_REASON_BYTES
+    names = dict.fromkeys(("step", "subject", "dependency", "service"), name[:MAX_WATCHER_NAME_BYTES])
+    of_watcher = WatcherFinding(**{**msgspec.structs.asdict(finding), **names})
+    assert len(pack(of_watcher)) <= limits.MAX_SERVICE_REASON_BYTES
 
 
 class Recording(msgspec.Struct):

@@ -1,13 +1,14 @@
 """Tests of tasks with a `service` probe or a step with `until: recovered`, from their samples to their verdict."""
 
 from collections.abc import Callable
+from itertools import pairwise
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.damage import Damage
-from raftchaos.cluster.state.evaluation import Evaluation, StoredAssertionResult
+from raftchaos.cluster.state.evaluation import Evaluation
 from raftchaos.cluster.state.runs import Run
 from raftchaos.cluster.state.secrets import concealer_of
 from raftchaos.cluster.state.task_summary import FinishedTask
@@ -17,18 +18,16 @@ from raftchaos.common.records.record import pack
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.reasons.assertions import DefectiveWrites, JobsNotDone, WritesVerified
 from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.experiments.reasons.steady_state import Confounded, NotRecoveredUnderFault, OtherTasksActive
 from raftchaos.experiments.schedules import Schedule, ScheduleTiming
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
-from raftchaos.probes.results.service_activity import ProcessEvent, ServiceActivity
+from raftchaos.probes.results.service_activity import LinkRole, ProcessEvent, ServiceActivity
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe, SourcePolicy
 from raftchaos.verdicts.evaluation.causes.confounders import find_confounder
 from raftchaos.verdicts.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.verdicts.evaluation.samples import ProbeSample, ProbeSource, TaskSample
-from raftchaos.verdicts.evaluation.service.findings import with_service_finding
 from tests.support.core.state_machine_driver import (
     CAPABILITIES,
     PROBE_FAILED,
@@ -107,7 +106,7 @@ CASES = [
     (behaves(SHOP, replace(SHOP, is_incomplete=True), SHOP), "inconclusive", ServiceCause.NOT_OBSERVED),
     (behaves(SHOP, CRASHING, SHOP), "failed", ServiceCause.CRASHED),
     (behaves(SHOP, CRASHING, activity(processes=0)), "failed", ServiceCause.EXITED),
-    (behaves(WORKER, RECONNECTING, activity()), "failed", ServiceCause.NOT_RECONNECTED),
+    (behaves(WORKER, RECONNECTING, activity()), "inconclusive", ServiceCause.WORK_NOT_SEEN),
 ]
 
 
@@ -179,28 +178,59 @@ def test_the_damage_of_a_late_fault_counts_but_a_pass_needs_the_whole_step(
     assert outcome(driver.finish("t")) == expected
 
 
+def test_work_that_returns_with_the_revert_of_a_failover_fails_it_before_the_next_step() -> None:
+    stuck = activity(link(oldest_connection_ms=3_600_000))
+    driver = ObservedDriver(behaves(WORKER, stuck, WORKER), FAILOVER, step("next", 3))
+    task = driver.finish("t")
+    assert outcome(task) == ("failed", ServiceCause.KEPT_DEAD_CONNECTIONS)
+    assert task.evaluation.time_to_recovery_ms is not None
+    assert (len(driver.activated_runs), driver.state.damage) == (1, {})
+
+
+class ChainDriver(ObservedDriver):
+    """Like its base class, with a chain of callers in front of the service, the nearest first."""
+
+    def __init__(self, behavior: Behavior, **callers: Behavior) -> None:
+        self.callers = callers
+        probes = [
+            replace(SERVICE_PROBE, name=name, parameters={"service": name, "dependency": called, "role": "caller"})
+            for called, name in pairwise(("shop", *callers))
+        ]
+        super().__init__(behavior, step("down", 3), steady_state=(SERVICE_PROBE, *probes))
+
+    def observe(self) -> None:
+        super().observe()
+        for index, behavior in enumerate(self.callers.values() if self.now_ms % 1000 == 0 else (), 1):
+            sample = ProbeSample(self.now_ms, ((0, 0),), service_activity=behavior(self))
+            self.services.on_samples(self.now_ms, self.state, "n1", [TaskSample("t", ProbeSource(index), sample)])
+
+
+ENCRYPTED = activity(CALLS, link((900,), (300,), role=LinkRole.CLIENTS, port=6432))
+POOL = behaves(ENCRYPTED, RECONNECTING, ENCRYPTED)
+SOUND_CALLER = behaves(SHOP, FAILING_SHOP, SHOP)
+IDLE_CALLER = behaves(*[activity(link())] * 3)
+
+
 @pytest.mark.parametrize(
-    ("worker", "lost", "expected_cause", "is_lost"),
+    ("callers", "expected", "blamed"),
     [
-        (activity(link()), 7, ServiceCause.WORK_STOPPED, False),
-        (activity(link()), 0, ServiceCause.PRODUCER_MAY_HAVE_PAUSED, False),
-        (WORKER, 7, ServiceCause.WORK_RESUMED, True),
+        ({}, ("inconclusive", ServiceCause.ANSWERS_UNREADABLE), None),
+        ({"web": SOUND_CALLER}, ("passed", ServiceCause.ANSWERS_FAILED), "web"),
+        ({"web": IDLE_CALLER}, ("inconclusive", ServiceCause.ANSWERS_UNREADABLE), None),
+        ({"proxy": POOL}, ("inconclusive", ServiceCause.ANSWERS_UNREADABLE), None),
+        ({"proxy": POOL, "web": SOUND_CALLER}, ("passed", ServiceCause.ANSWERS_FAILED), "web"),
+        ({"web": SOUND_CALLER, "front": POOL}, ("passed", ServiceCause.ANSWERS_FAILED), "web"),
+        ({"web": behaves(SHOP, FAILING_SHOP, FAILING_SHOP)}, ("failed", ServiceCause.STILL_FAILING), "web"),
+        ({"jobs": behaves(WORKER, RECONNECTING, HEARTBEATS)}, ("inconclusive", ServiceCause.WORK_NOT_SEEN), "jobs"),
     ],
 )
-def test_the_missing_jobs_of_a_silent_worker_are_not_lost_but_show_that_it_has_stopped(
-    worker: ServiceActivity, lost: int, expected_cause: ServiceCause, is_lost: bool
-) -> None:
-    driver = ObservedDriver(behaves(WORKER, RECONNECTING, worker), step("down", 65))
-    driver.until(lambda: bool(driver.activated_runs) and fault_seconds(driver) is None)
-    series = driver.services._monitor_for(driver.state.tasks["t"]).service_series.values()
-    state = driver.state
-    driver.finish("t")
-    missing = DefectiveWrites(lost, (), 0, 0) if lost else None
-    audit = StoredAssertionResult("jobs", "audit", WritesVerified("jobs", 99, 0, 0, True, missing), passed=not lost)
-    evaluation = with_service_finding(Evaluation(assertions=(audit,)), state, state.tasks["t"], series, driver.now_ms)
-    (result,) = evaluation.assertions
-    assert (evaluation.service_finding.cause, result.passed is False) == (expected_cause, is_lost)
-    assert (result.reason == JobsNotDone("jobs", 7)) == (expected_cause is ServiceCause.WORK_STOPPED)
+def test_callers_speak_for_a_service_whose_clients_cannot_be_read(callers, expected, blamed) -> None:
+    driver = ChainDriver(POOL, **callers)
+    task = driver.finish("t")
+    assert outcome(task) == expected
+    assert getattr(task.evaluation.service_finding, "service", None) == blamed
+    is_damaged = expected[1] in (ServiceCause.STILL_FAILING, ServiceCause.WORK_NOT_SEEN)
+    assert [stored.damage.service for stored in driver.state.damage.values()] == ([blamed] if is_damaged else [])
 
 
 STILL_BROKEN = ("inconclusive", ServiceCause.STILL_BROKEN)
@@ -226,7 +256,7 @@ def test_the_cluster_remembers_the_work_that_a_task_has_stopped(
     is_remembered: bool,
 ) -> None:
     driver = ObservedDriver(behaves(WORKER, RECONNECTING, HEARTBEATS), step("down", 3))
-    assert driver.finish("t").verdict == "failed"
+    assert driver.finish("t").verdict == "inconclusive"
     stored = snapshot.pack(snapshot.Snapshot(0, driver.state, snapshot.ResultCache()))
     assert snapshot.unpack(stored).state.damage == driver.state.damage != {}
 
@@ -326,7 +356,7 @@ def test_a_restart_at_the_end_of_a_step_is_no_loss_for_the_other_probes_either(l
 
 def test_the_next_fault_waits_for_the_work_to_resume() -> None:
     driver = ObservedDriver(behaves(WORKER, RECONNECTING, activity(link())), step("one", 3), step("two", 3))
-    assert outcome(driver.finish("t")) == ("failed", ServiceCause.WORK_STOPPED)
+    assert outcome(driver.finish("t")) == ("inconclusive", ServiceCause.WORK_NOT_SEEN)
     assert len(driver.activated_runs) == 1
 
 

@@ -59,7 +59,7 @@ def test_a_start_that_may_have_missed_the_outage_is_no_pass(outage: list[Service
     assert (judgment.finding.result, judgment.finding.cause) == (ServiceResult.UNKNOWN, Cause.START_MISSED_FAULT)
 
 
-@pytest.mark.parametrize(("after", "cause"), [(DEAD, Cause.EXITED), (activity(FAILED_PAGE), Cause.NOT_RECONNECTED)])
+@pytest.mark.parametrize(("after", "cause"), [(DEAD, Cause.EXITED), (activity(FAILED_PAGE), Cause.STILL_FAILING)])
 def test_a_service_that_stays_broken_after_its_start_fails(after: ServiceActivity, cause: Cause) -> None:
     judgment = judge([STOP] + [after] * 29, [after] * 100, restarts_service=True)
     assert (judgment.finding.is_failure, judgment.finding.cause, judgment.suspect) == (
@@ -98,8 +98,14 @@ def test_errors_that_outlast_a_failure_of_dns_point_to_the_lookups() -> None:
 @pytest.mark.parametrize(("waiting_ms", "suspect"), [(60_000, Suspect.UNACKNOWLEDGED_DATA), (0, None)])
 def test_a_keep_alive_is_advised_only_for_an_idle_dead_connection(waiting_ms: int, suspect: Suspect | None) -> None:
     stuck = activity(link(oldest_connection_ms=3_600_000, unacknowledged_ms=waiting_ms))
-    judgment = judge([stuck] * 130, [], WORKER, kind=PeriodKind.OLD_CONNECTIONS_DEAD)
+    judgment = judge([stuck] * 130, [WORKER] * 10, WORKER, kind=PeriodKind.OLD_CONNECTIONS_DEAD)
     assert (judgment.finding.cause, judgment.suspect) == (Cause.KEPT_DEAD_CONNECTIONS, suspect)
+
+
+def test_pings_are_advised_for_a_dead_connection_with_http2() -> None:
+    stuck = activity(link(oldest_connection_ms=3_600_000, unacknowledged_ms=100_000))
+    usual = activity(link((30,), (200,), is_http2=True))
+    assert judge([stuck] * 130, [], usual, kind=PeriodKind.OLD_CONNECTIONS_DEAD).suspect is Suspect.HTTP2_WITHOUT_PINGS
 
 
 @pytest.mark.parametrize("suspect", Suspect)

@@ -1,0 +1,29 @@
+"""What a task's other probes and its audits add to the judgment of its services."""
+
+from collections.abc import Iterable
+from urllib.parse import urlsplit
+
+from raftchaos.probes.catalog.base import EvidenceSource
+from raftchaos.probes.spec.resolved import ResolvedProbe
+from raftchaos.verdicts.evaluation.probe_series import ProbeSeries
+from raftchaos.verdicts.evaluation.service.records import CheckEvidence
+
+
+def gather_check_evidence(all_series: Iterable[ProbeSeries], last_job_done_ms: int | None) -> CheckEvidence:
+    """Return the evidence so far. A check with a new connection each time misses what befalls a kept one."""
+    ports = set()
+    has_met_fault = False
+    for series in all_series:
+        probe = series.probe
+        if (port := _port_of_kept_connection(probe)) is not None:
+            ports.add(port)
+            has_met_fault |= series.bad > 0
+        has_met_fault |= probe.traits.source is EvidenceSource.MONITORING and not probe.traits.is_safeguard
+    return CheckEvidence(frozenset(ports), has_met_fault, last_job_done_ms or 0)
+
+
+def _port_of_kept_connection(probe: ResolvedProbe) -> int | None:
+    if not (probe.sends_requests and probe.parameters.get("keepAlive")):
+        return None
+    url = urlsplit(probe.parameters.get("url") or f"//{probe.parameters.get('address', '')}")
+    return url.port or (443 if url.scheme == "https" else 80)

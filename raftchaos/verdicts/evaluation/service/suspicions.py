@@ -1,0 +1,64 @@
+"""Clears a service of the suspicion that its work has stopped, if its clients account for the missing traffic."""
+
+from collections.abc import Sequence
+
+from raftchaos.cluster.state.damage import StoppedWork
+from raftchaos.experiments.reasons.service import (
+    ServiceCause,
+)
+from raftchaos.probes.results.service_activity import LinkRole
+from raftchaos.verdicts.evaluation.service import answers, unread_clients, work
+from raftchaos.verdicts.evaluation.service.baseline import (
+    Baseline,
+)
+from raftchaos.verdicts.evaluation.service.records import (
+    RECENT_MS,
+    Expectations,
+    FaultPeriod,
+    Recovery,
+    Second,
+    between,
+)
+
+
+def is_suspicion_cleared(
+    work_part: Recovery, seconds: Sequence[Second], baseline: Baseline, fault: FaultPeriod, expectations: Expectations
+) -> bool:
+    """Return whether the traffic that has stopped is that of clients, and those who still come are served well."""
+    if work_part.objection is None or work_part.objection.cause is not ServiceCause.WORK_NOT_SEEN:
+        return False
+    stopped = [defect for defect in work_part.damage if isinstance(defect, StoppedWork)]
+    if ports := {defect.port for defect in stopped if defect.role is LinkRole.CLIENTS and not defect.is_sent}:
+        # A check says nothing about the clients of a second port, such as the workers of a scheduler.
+        is_checked = ports <= expectations.checks.ports or (
+            ports == unread_clients.find_ports(seconds, baseline) and len(ports) == 1 and not baseline.calling_routes
+        )
+        exposed = between(seconds, fault.onset_ms)
+        return is_checked and unread_clients.has_check_as_witness(ports, exposed, expectations.checks)
+    if {defect.role for defect in stopped} != {LinkRole.DEPENDENCY}:
+        return False
+    has_fewer_calls = any(defect.is_sent for defect in stopped) and _has_own_work(baseline) is False
+    return avoids_dependency(seconds, baseline, expectations) or (
+        has_fewer_calls and _answers_well(seconds, baseline, expectations)
+    )
+
+
+def _has_own_work(baseline: Baseline) -> bool | None:
+    """Return whether the service also calls the dependency outside of requests, or None if it is too busy to tell."""
+    return answers.has_background_calls(baseline.seconds, work.min_calls_of_worker(baseline.seconds))
+
+
+def _recent(seconds: Sequence[Second], expectations: Expectations) -> Sequence[Second]:
+    return between(seconds, seconds[-1].end_ms - min(RECENT_MS, expectations.recovery_ms))
+
+
+def _answers_well(seconds: Sequence[Second], baseline: Baseline, expectations: Expectations) -> bool:
+    """Return whether requests used to call the dependency, and their routes are answered well now."""
+    routes = baseline.calling_routes
+    return bool(routes) and answers.are_answered_well(routes, _recent(seconds, expectations), baseline.routes)
+
+
+def avoids_dependency(seconds: Sequence[Second], baseline: Baseline, expectations: Expectations) -> bool:
+    """Return whether only requests used to call the dependency, and are now answered well without it."""
+    is_unused = work.is_dependency_unused(_recent(seconds, expectations), baseline.work)
+    return is_unused and not _has_own_work(baseline) and _answers_well(seconds, baseline, expectations)
