@@ -6,6 +6,7 @@ These modules lead from a suite and from what discovery has seen to documents, w
 - `discovery_memory` adds each watch to the earlier ones, and resolves names.
 - `selection` applies `never`, `skip` and `accepted`.
 - `service_experiments` turns a plan into documents, with the faults of each event from `dependency_events`.
+- `watched_callers` finds the services between a tested one and the users.
 - `literal_text` keeps the user's text in them from being read as expressions.
 - `service_restart` makes the experiment that restarts a service which another has left broken.
 - `left_out_events` says why a dependency does not get an event.

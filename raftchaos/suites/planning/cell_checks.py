@@ -50,6 +50,12 @@ def hang_probes(plan: ServicePlan) -> list[Json]:
     return probes + [_hang_probe(probe, {}) for probe in renamed[:room]]
 
 
+def watcher_room(plan: ServicePlan) -> int:
+    """Return the number of probes that the long outage has left for watchers."""
+    url_count = sum(not check.is_audit for check in plan.checks)
+    return max(0, limits.MAX_PROBES - 1 - _own_count(plan) - url_count - 2 * len(_caller_probes(plan)))
+
+
 def audit_loads(plan: ServicePlan) -> list[Json]:
     """Return the loads that queue jobs and look for lost ones."""
     loads = list(check_requests(plan.checks).loads)

@@ -18,6 +18,7 @@ from raftchaos.suites.planning.selection import Exclusions
 from raftchaos.suites.planning.service_plan import STEP_SECONDS, Dependency, ServicePlan
 from raftchaos.suites.planning.system_programs import is_system_program
 from raftchaos.suites.planning.user_requests import shared_requests
+from raftchaos.suites.planning.watched_callers import find_callers
 
 
 def environments_of(nodes: Iterable[Node | NodeView]) -> dict[str, str]:
@@ -49,6 +50,7 @@ def plan_service(
     application = _decode(settings.application)
     audit = _decode(settings.audit)
     bound_services = {bound for each in (name, *tested) for bound in system.bound_to(each)}
+    listed_services = {system.full_name(each.name) for each in suite.services or ()}
     return ServicePlan(
         service=service,
         dependencies=[
@@ -67,6 +69,7 @@ def plan_service(
         other_dependencies=frozenset({*links, *listed}.difference(tested)),
         restart_command=_restart_command(settings, name),
         namespace=suite.namespace,
+        callers=find_callers(name, system, listed_services, exclusions),
         restartable_others=frozenset(filter(exclusions.may_restart, bound_services - {name})),
     )
 

@@ -106,7 +106,7 @@ def _dependency_experiment(
     if not event.affects_all_calls:
         observed["dependency"] = dependency.name
     must_keep_working = dependency.is_optional and not event.interrupts_service
-    probes = _probes(plan, observed, must_keep_working=must_keep_working)
+    probes = _probes(plan, observed, dependency.name, must_keep_working=must_keep_working)
     extra_fields: Json = {}
     if fault is FaultKind.DOWN and not dependency.is_optional and (hang_probes := cell_checks.hang_probes(plan)):
         probes += hang_probes
@@ -134,7 +134,7 @@ def _with_other_targets(spec: Json, targets: Json) -> Json:
     """
     probes = []
     for probe in spec["steadyState"]:
-        if probe.get("type") == service.PROBE.type:
+        if probe.get("type") == service.PROBE.type and "role" not in probe["parameters"]:
             probes.append({**probe, "from": "one"})
         else:
             probes.append(_without(probe, "from") if probe.get("from") == "targets" else probe)
@@ -156,7 +156,7 @@ def _instance_experiment(plan: ServicePlan) -> PlannedExperiment:
     spec = {
         "description": f"Does {plan.service.name} recover after one of its instances is cut off?",
         **_common_fields(plan, node),
-        "steadyState": _probes(plan, selection, must_keep_working=False),
+        "steadyState": _probes(plan, selection, None, must_keep_working=False),
         "steps": [fault_step("cut off", "partition", plan.step_seconds, selection)],
     }
     return _experiment(plan, CellPosition(plan.service.name, None, FaultKind.DOWN), spec)
@@ -180,13 +180,31 @@ def _common_fields(plan: ServicePlan, node: str, server_nodes: Sequence[str] = (
     return fields
 
 
-def _probes(plan: ServicePlan, observed: Json, *, must_keep_working: bool) -> list[Json]:
+def _probes(plan: ServicePlan, observed: Json, dependency: str | None, *, must_keep_working: bool) -> list[Json]:
     """Return the steady state, beginning with the `service` probe, whose parameters are `observed`."""
     # The space keeps the name apart from those of the application's requests.
     name = f"service {sanitize_name(plan.service.name)}"[: limits.MAX_NAME_LENGTH].strip()
     probes: list[Json] = [{"name": name, "type": service.PROBE.type, "parameters": observed}]
     probes += cell_checks.steady_probes(plan)
+    probes += _watchers(plan, observed, dependency)
     return probes if must_keep_working else [{**probe, "during": ["before", "after"]} for probe in probes]
+
+
+def _watchers(plan: ServicePlan, observed: Json, dependency: str | None) -> list[Json]:
+    """Return the probes of the other instances and of the callers. A dependency that calls back gets the fault."""
+    parameters_by_name = {}
+    if plan.service.instance_count > 1 or len(plan.service.nodes) > 1:
+        parameters_by_name["other instances"] = {**observed, "service": plan.service.name, "role": "otherInstances"}
+    on_the_way = {plan.service.name}
+    for caller in plan.callers:
+        if caller.name != dependency and caller.dependency in on_the_way:
+            on_the_way.add(caller.name)
+            parameters = {"service": caller.name, "dependency": caller.dependency, "role": "caller"}
+            parameters_by_name[f"caller {sanitize_name(caller.name)}"[: limits.MAX_NAME_LENGTH]] = parameters
+    probes = [
+        {"name": name, "type": service.PROBE.type, "parameters": each} for name, each in parameters_by_name.items()
+    ]
+    return probes[: cell_checks.watcher_room(plan)]
 
 
 def _experiment(plan: ServicePlan, position: CellPosition, spec: Json) -> PlannedExperiment:

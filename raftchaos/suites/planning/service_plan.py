@@ -104,6 +104,14 @@ class SharedRequests(NamedTuple):
     """The name that tells its own requests from those of other services, or None if no other has any."""
 
 
+class Caller(NamedTuple):
+    """A service that calls the tested one, directly or through others."""
+
+    name: str
+    dependency: str
+    """The next service on its way to the tested one."""
+
+
 class ServicePlan(NamedTuple):
     """Everything that determines the experiments of a service."""
 
@@ -133,6 +141,9 @@ class ServicePlan(NamedTuple):
     """The `metadata.namespace` of the experiments, if they have one."""
     restartable_others: frozenset[str] = frozenset()
     """Those of the other services that are bound to it or to a dependency, and that the suite may restart."""
+
+    callers: Sequence[Caller] = ()
+    """The callers that its cells watch, the nearest first."""
 
     @property
     def has_application(self) -> bool:

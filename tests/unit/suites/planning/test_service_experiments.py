@@ -125,7 +125,8 @@ def test_only_the_given_consents_are_written_and_only_where_they_are_needed() ->
 def test_every_experiment_observes_the_service(has_application: bool) -> None:
     plan = ServicePlan(service(), [DATABASE], PAGES if has_application else None, consents=frozenset(Consent))
     for name, experiment in resolved(plan).items():
-        probe, *pages = experiment.steady_state
+        probe, *pages, others = experiment.steady_state
+        assert others.watch_role == "otherInstances"
         assert (probe.type, probe.parameters["service"]) == ("service", "shop")
         assert probe.parameters.get("dependency") == (None if name == "shop-instance-cut-off" else "db")
         assert bool(pages) == has_application
@@ -133,18 +134,20 @@ def test_every_experiment_observes_the_service(has_application: bool) -> None:
 
 
 @pytest.mark.parametrize(
-    ("is_optional", "expected"), [(True, ["service shop", "errors", "cart"]), (False, ["no hang: cart"])]
+    ("is_optional", "expected"),
+    [(True, ["service shop", "errors", "cart", "other instances"]), (False, ["no hang: cart"])],
 )
 def test_requests_may_fail_only_without_a_required_dependency(is_optional: bool, expected: list[str]) -> None:
     plan = ServicePlan(service(), [DATABASE._replace(is_optional=is_optional)], PAGES, objectives=["errors"])
     probes = resolved(plan)["shop-db-down"].steady_state
     assert [probe.name for probe in probes if ProbePhase.CHAOS in probe.during] == expected
-    assert [probe.name for probe in probes if ProbePhase.AFTER in probe.during] == ["service shop", "errors", "cart"]
+    after = [probe.name for probe in probes if ProbePhase.AFTER in probe.during]
+    assert after == ["service shop", "errors", "cart", "other instances"]
 
 
 def test_the_instance_with_the_fault_is_probed_from_its_node() -> None:
     plan = ServicePlan(service(), [DATABASE], PAGES, instance_parameters={"url": "http://127.0.0.1:8000"})
-    *_, probe = resolved(plan)["shop-db-slow"].steady_state
+    *_, probe, _ = resolved(plan)["shop-db-slow"].steady_state
     assert (probe.parameters["url"], probe.source_nodes) == ("http://127.0.0.1:8000/cart", SourcePolicy.TARGETS)
 
 
