@@ -6,7 +6,7 @@ from typing import Final, NamedTuple
 from raftchaos.cluster.state.damage import Defect, FailingRoute, MissingProcesses, StoppedWork
 from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS
-from raftchaos.verdicts.evaluation.service import answers, processes, work
+from raftchaos.verdicts.evaluation.service import answers, content, processes, work
 from raftchaos.verdicts.evaluation.service.processes import ProcessBaseline
 from raftchaos.verdicts.evaluation.service.records import Evidence, Expectations, Second
 from raftchaos.verdicts.evaluation.service.work import WorkBaseline
@@ -38,6 +38,8 @@ class Baseline(NamedTuple):
     work: WorkBaseline
     has_dependency: bool
     is_of_watcher: bool
+    losses: Sequence[content.Loss] = ()
+    """The routes and checks whose responses have since fallen far below their usual sizes."""
 
 
 def learn_baseline(all_seconds: Sequence[Second], expectations: Expectations) -> Baseline:
