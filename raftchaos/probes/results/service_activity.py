@@ -144,6 +144,8 @@ class LinkActivity(Record, frozen=True, array_like=True, gc=False):
     """For clients that cannot be read, the exchanges on their connections, from a question to the first reply."""
     is_http2: bool = False
     """Whether the link carries HTTP/2 without TLS, which includes gRPC."""
+    resent_wait_ms: Count = 0
+    """The longest time for which a call had waited when TCP sent it again in this second."""
 
     @property
     def calls(self) -> int:

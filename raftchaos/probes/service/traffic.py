@@ -41,6 +41,7 @@ class _Link:
     refused: int = 0
     longest_wait_seconds: float = 0.0
     abandoned_wait_seconds: float = 0.0
+    resent_wait_seconds: float = 0.0
     messages: defaultdict[tuple[bool, int, bool], list[int]] = field(
         default_factory=lambda: defaultdict(lambda: [0, 0])
     )
@@ -114,6 +115,9 @@ class TrafficCounter:
                     stream.message_bytes = 0
                 if connection.link.served is None:
                     self._on_call_data(connection, is_sent, now)
+            elif size and is_sent and connection.waiting_since is not None:
+                link = connection.link
+                link.resent_wait_seconds = max(link.resent_wait_seconds, now - connection.waiting_since)
             if new_bytes and connection.reader is not None:
                 connection.reader = connection.reader.on_data(is_sent, new_bytes, size, data, now)
             if flags & (FIN | RST):
@@ -261,7 +265,7 @@ class TrafficCounter:
         activities = []
         free_slots = _MAX_MESSAGE_KINDS
         for link in self._links.values():
-            has_waited = link.longest_wait_seconds or link.abandoned_wait_seconds
+            has_waited = link.longest_wait_seconds or link.abandoned_wait_seconds or link.resent_wait_seconds
             served = link.served
             is_http = served is not None and served.is_http
             turns = None
@@ -286,6 +290,7 @@ class TrafficCounter:
                     is_http=is_http,
                     longest_wait_ms=round(1000 * link.longest_wait_seconds),
                     abandoned_wait_ms=round(1000 * link.abandoned_wait_seconds),
+                    resent_wait_ms=round(1000 * link.resent_wait_seconds),
                     turns=turns,
                 )
             )
@@ -294,6 +299,7 @@ class TrafficCounter:
             link.refused = 0
             link.longest_wait_seconds = 0.0
             link.abandoned_wait_seconds = 0.0
+            link.resent_wait_seconds = 0.0
         return tuple(activities)
 
 

@@ -482,7 +482,10 @@ def has_left_old_connections_unused(seconds: Sequence[Second], fault: FaultPerio
     if not (fault.spares_new_connections and _connections_before(seconds, fault)):
         return False
     links = (second.link() for second in between(seconds, fault.onset_ms, fault.end_ms))
-    return not any(link.unacknowledged_ms or link.abandoned_wait_ms >= _MIN_TIMEOUT_MS for link in links)
+    # TCP holds back the FIN of a connection whose data it is sending again, so the end of such a wait may not show.
+    return not any(
+        link.unacknowledged_ms or max(link.abandoned_wait_ms, link.resent_wait_ms) >= _MIN_TIMEOUT_MS for link in links
+    )
 
 
 def _as_defect(kind: Kind) -> StoppedWork:

@@ -150,6 +150,16 @@ def test_a_timeout_shows_a_slow_server_only_on_a_new_connection(wire: Wire, is_n
     assert (link.longest_wait_ms, link.abandoned_wait_ms) == (wait_ms, 3000)
 
 
+def test_a_call_that_is_sent_again_shows_its_wait_without_the_end_of_its_connection(wire: Wire) -> None:
+    call = wire.older_call()
+    call.send(bytes(10))
+    wire.now = 0.2
+    call.sequences[True] -= 10
+    call.send(bytes(10))
+    (link,) = wire.report().links
+    assert (link.resent_wait_ms, link.calls) == (200, 1)
+
+
 WITH_LENGTH = b"HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\n"
 CHUNKED = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n"
 GOOD = (1, 0, 0)

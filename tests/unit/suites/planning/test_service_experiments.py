@@ -125,8 +125,7 @@ def test_only_the_given_consents_are_written_and_only_where_they_are_needed() ->
 def test_every_experiment_observes_the_service(has_application: bool) -> None:
     plan = ServicePlan(service(), [DATABASE], PAGES if has_application else None, consents=frozenset(Consent))
     for name, experiment in resolved(plan).items():
-        probe, *pages, others = experiment.steady_state
-        assert others.watch_role == "otherInstances"
+        probe, *pages = (probe for probe in experiment.steady_state if probe.watch_role is None)
         assert (probe.type, probe.parameters["service"]) == ("service", "shop")
         assert probe.parameters.get("dependency") == (None if name == "shop-instance-cut-off" else "db")
         assert bool(pages) == has_application

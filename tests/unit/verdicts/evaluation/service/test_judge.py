@@ -764,9 +764,10 @@ def test_good_answers_on_a_new_connection_count_only_once_a_dead_one_has_been_cl
         (activity(page(), link((40, 5), (60,), abandoned_wait_ms=1)), Cause.NO_TRAFFIC),
         (activity(page(), link((40,), (60,), abandoned_wait_ms=200)), Cause.REQUESTS_WELL),
         (activity(page(), link((40,), (60,), unacknowledged_ms=1000)), Cause.REQUESTS_WELL),
+        (activity(page(), link((40,), (60,), resent_wait_ms=200)), Cause.REQUESTS_WELL),
         (FAILING_SHOP, Cause.ANSWERS_FAILED),
     ],
-    ids=["it is retired as idle", "a call times out", "the kernel gives up", "requests fail"],
+    ids=["it is retired as idle", "a call times out", "the kernel gives up", "a call is sent again", "requests fail"],
 )
 def test_a_failover_passes_only_if_a_call_has_used_a_silent_connection(closing: ServiceActivity, cause: Cause) -> None:
     connecting = activity(page(), link((40,), (60,), attempts=1, open_connections=2, **OLD))
