@@ -91,7 +91,9 @@ def object_to_damage(baseline: Baseline, damage: Sequence[Defect]) -> Evidence |
         match defect:
             case StoppedWork() if not work.is_repaired(defect, baseline.seconds):
                 subject = work.defect_label(defect)
-            case FailingRoute() if not answers.is_repaired(defect, baseline.seconds):
+            case FailingRoute(shrunken_class=int()) if not content.is_repaired(defect, baseline.seconds):
+                subject = f"the content of {defect.route}"
+            case FailingRoute(shrunken_class=None) if not answers.is_repaired(defect, baseline.seconds):
                 subject = f"reliable responses for {defect.route}"
             case MissingProcesses() if baseline.seconds[-1].activity.lasting_processes < defect.usual_count:
                 subject = "one of its processes"
