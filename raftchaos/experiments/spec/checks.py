@@ -1,6 +1,6 @@
 """The `checks` of a ChaosSuite, and the `audit` of one of its services: the requests that the system's users need."""
 
-from typing import Annotated, Final
+from typing import Annotated, Any, Final, Literal
 
 from msgspec import Meta
 
@@ -10,7 +10,7 @@ from raftchaos.common.schema.secrets import SECRET_URL
 from raftchaos.common.schema.values import HttpToken, Name, RequestBody
 from raftchaos.common.schema.violations import FieldConflict, InvalidValue, Violation
 from raftchaos.probes.catalog.base import FilePath, ProbeHeaders, Url
-from raftchaos.probes.catalog.http import HttpExpected
+from raftchaos.probes.catalog.grpc import GrpcMessage, HealthService
 from raftchaos.probes.catalog.http_requests import Form, Login, RequestSequence
 from raftchaos.probes.spec.write_audit import RECORD_PLACEHOLDER
 
@@ -32,13 +32,18 @@ class SuiteCheck(SpecModel):
     """A request that the system's users need. With `read`, it queues a job, and the check is an audit."""
 
     url: Annotated[Url, "URL that every cell requests. It must work before and after the faults."]
+    type: Annotated[
+        Literal["http", "grpc"], "http (the default), or grpc for a call of the health check or of the URL's method."
+    ] = "http"
     method: Annotated[HttpToken, "Method of the request; default GET."] = "GET"
     headers: Annotated[ProbeHeaders | None, "Headers of the request. A value may be `{valueFrom: NAME}`."] = None
     body: Annotated[RequestBody | None, "Body of the request: text, or data that is sent as JSON."] = None
     form: Form = None
     login: Login = None
     sequence: RequestSequence = None
-    expect: Annotated[HttpExpected | None, "The expected response, as in an `http` probe."] = None
+    message: GrpcMessage = None
+    service: HealthService = None
+    expect: Annotated[dict[str, Any] | None, "The expected response, as in a probe of the same type."] = None
     ca_file: _CaFile = None
     verify: Annotated[bool, "Whether the server's certificate is verified; default true."] = True
     node: Annotated[
@@ -62,8 +67,8 @@ class SuiteCheck(SpecModel):
             if names_job or self.jobs_per_second is not None:
                 return FieldConflict("`read`, the address at which an audit finds its finished jobs")
             return None
-        if not self.keep_alive:
-            return FieldConflict("keepAlive or read, not both")
+        if not self.keep_alive or self.type != "http" or self.message is not None or self.service is not None:
+            return FieldConflict("no keepAlive, type, message or service together with `read`")
         return None if names_job else _MISSING_RECORD
 
 

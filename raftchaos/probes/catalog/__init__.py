@@ -31,6 +31,7 @@ ProbeName = Literal[
     "traffic",
     "http",
     "tcp",
+    "grpc",
     "prometheus",
     "alert",
     "kubernetes",

@@ -26,7 +26,7 @@ ON_BOTH_CONNECTIONS: Final[Json] = {"keepAlive": True, "alternate": True}
 """The parameters with which one probe speaks both for the clients that keep a connection and for new ones."""
 _CHECK_TIMEOUT_SECONDS: Final = 3
 """Nobody has measured the usual response time of a check, so the limit is what a user still puts up with."""
-_PROBE_FIELDS: Final = ("expect", "timeoutSeconds")
+_PROBE_FIELDS: Final = ("type", "expect", "timeoutSeconds")
 
 
 def check_name(number: int, check: CheckSettings) -> str:
@@ -54,9 +54,10 @@ def _check_probe(fields: Json) -> Json:
     if parameters.get("keepAlive", True):
         parameters |= ON_BOTH_CONNECTIONS
     expect = {key: value for key, value in fields.get("expect", {}).items() if value is not None}
-    timeout_seconds = max(_CHECK_TIMEOUT_SECONDS, expect.get("maxLatencyMs", 0) / 1000)
+    limit_ms = expect.get("maxLatencyMs")
+    timeout_seconds = max(_CHECK_TIMEOUT_SECONDS, limit_ms / 1000 if isinstance(limit_ms, int | float) else 0)
     return {
-        "type": http.PROBE.type,
+        "type": fields.get("type", http.PROBE.type),
         "parameters": parameters,
         **({"expect": expect} if expect else {}),
         "timeoutSeconds": fields.get("timeoutSeconds", timeout_seconds),

@@ -69,6 +69,14 @@ def test_a_check_may_open_a_connection_for_each_request() -> None:
     assert not probe.parameters["keepAlive"]
 
 
+def test_a_check_may_be_a_grpc_call() -> None:
+    call = {"type": "grpc", "url": "http://shop.example:50051/shop.Cart/Get", "message": "CgE3"}
+    probes = requests_of(cells_of(checks=[call | {"expect": {"status": "NOT_FOUND"}}])["pool-db-down"]).values()
+    assert [(probe.type, probe.parameters["message"], probe.parameters["keepAlive"]) for probe in probes] == [
+        ("grpc", "CgE3", True)
+    ] * 2
+
+
 def test_the_long_outage_lets_no_check_hang() -> None:
     outage = cells_of(checks=[PAGE | {"expect": {"maxLatencyMs": 200}}, {"url": "http://b.example/"}])["pool-db-down"]
     guarded = [each.subject for each in outage.assertions if each.kind is AssertionKind.MIN_SUCCESS_RATE]
@@ -111,6 +119,10 @@ def test_the_requests_of_callers_leave_room_for_the_watchers() -> None:
         PAGE | {"url": "https://ci.example/{record}"},
         PAGE | {"jobsPerSecond": 1},
         PAGE | {"verify": False},
+        PAGE | {"expect": {"maxLatencyMs": "soon"}},
+        PAGE | {"message": "CgE3"},
+        PAGE | {"type": "grpc"},
+        BUILDS | {"type": "grpc"},
         BUILDS | {"body": "no name"},
         BUILDS | {"read": "ftp://ci.example"},
     ],
