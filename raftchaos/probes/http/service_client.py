@@ -411,7 +411,7 @@ class ServiceClient:
 
 
 @functools.lru_cache(8)
-def _create_tls_context(ca_certificates: str, verify: bool, protocol: str | None) -> ssl.SSLContext:
+def _create_tls_context(ca_certificates: str, verify: bool, protocol: str | None = None) -> ssl.SSLContext:
     """Create a client's TLS context. The result is cached because parsing certificates takes milliseconds.
 
     Args:
