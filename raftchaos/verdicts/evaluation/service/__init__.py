@@ -9,5 +9,6 @@
 - `suspicions` clears a service whose clients account for missing traffic.
 - `unread_clients` says when clients that cannot be read allow a pass, and `checks` what the other probes add.
 - `suspects` names the likeliest reason for a failure, which decides the advice.
+- `tallies` gives the requests of each second, as the judge counts them, to the timeline of a report.
 - `series` collects the records of a task, and `findings` passes their judgments to the evaluator.
 """

@@ -199,6 +199,16 @@ def _tally(second: Second, route: RouteActivity, usual: RouteBaseline) -> _Tally
     return _Tally(second.end_ms, route.ended, failed, declined, late, route.slowest_ms, overdue_ms)
 
 
+def _is_worse_than_usual(tally: _Tally, usual: RouteBaseline) -> bool:
+    return tally.overdue_ms > 0 or tally.bad > (2 * usual.failed_share + _NOISE_SHARE) * tally.total
+
+
+def is_bad_second(second: Second, baselines: Baselines) -> bool:
+    """Return whether a route or a port was worse than usual in one second, which would interrupt a recovery."""
+    tallies = _tally_routes([second], baselines).items()
+    return any(_is_worse_than_usual(each[0], baselines.get(name, _NEW_ROUTE)) for name, each in tallies)
+
+
 def _proves_failure(tallies: Sequence[_Tally], usual: RouteBaseline) -> bool:
     """Return whether a route that worked has more bad requests than its usual errors and chance explain."""
     bad = sum(tally.bad for tally in tallies)
@@ -280,9 +290,17 @@ def is_repaired(defect: FailingRoute, seconds: Sequence[Second]) -> bool:
 
 def count_requests(seconds: Sequence[Second], baseline: Sequence[Second], baselines: Baselines) -> RequestCounts:
     """Count the requests for all routes that worked before. A refusal on an HTTP port stands for one request."""
-    all_seconds = (*baseline, *seconds)
-    http_routes = {route.route for second in all_seconds for route in second.activity.routes}
-    http_ports = {link.port for second in all_seconds for link in second.activity.links if link.is_http}
+    return count_requests_at(find_http_ports((*baseline, *seconds)), seconds, baselines)
+
+
+def find_http_ports(seconds: Sequence[Second]) -> set[int]:
+    """Return the ports whose requests could be read."""
+    return {link.port for second in seconds for link in second.activity.links if link.is_http}
+
+
+def count_requests_at(http_ports: set[int], seconds: Sequence[Second], baselines: Baselines) -> RequestCounts:
+    """Return `count_requests` for a service whose HTTP ports are known."""
+    http_routes = {route.route for second in seconds for route in second.activity.routes}
     refused = sum(second.link(LinkRole.CLIENTS, port).refused for second in seconds for port in http_ports)
     tallies_by_route = _tally_routes(seconds, baselines)
     tallies = [tally for name in http_routes for tally in tallies_by_route.get(name, ())]
@@ -477,7 +495,7 @@ def _route_recovery(
     streak = 0
     relapses = 0
     for tally in tallies:
-        is_bad = tally.overdue_ms > 0 or tally.bad > (2 * usual.failed_share + _NOISE_SHARE) * tally.total
+        is_bad = _is_worse_than_usual(tally, usual)
         was_hit = was_hit or is_bad
         if tally.end_ms - SECOND_MS < since_ms:
             continue

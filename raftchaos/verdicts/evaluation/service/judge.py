@@ -103,22 +103,17 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
         faults: The periods of the faults that have begun, in order.
         expectations: What the experiment asks of the service.
     """
-    # The log learns of a fault's start with a delay, so the second before it may already show its effects. Until there
-    # is a fault, the baseline is what it would be if one began now.
-    first_fault_ms = faults[0].onset_ms if faults else max((second.end_ms for second in seconds[-1:]), default=0)
-    seconds_before = between(seconds, 0, first_fault_ms - SECOND_MS // 2)
-    own_seconds_before = [second for second in seconds_before if not second.activity.is_from_earlier_task]
-    if not own_seconds_before:
+    baseline = choose_baseline(seconds, faults, expectations)
+    if baseline is None:
         finding = _finding(
             Evidence(ServiceCause.NOT_OBSERVED if faults else ServiceCause.STILL_OBSERVING), expectations
         )
         return Judgment(finding, finding)
-    baseline = _choose_baseline(own_seconds_before, seconds_before, expectations)
     if not faults:
         return _judge_baseline(seconds, baseline, expectations)
 
     steps = [fault for fault in faults if fault.kind is not PeriodKind.SWITCH]
-    disturbed = exposure.before_restart(between(seconds, first_fault_ms - SECOND_MS), steps)
+    disturbed = exposure.before_restart(between(seconds, faults[0].onset_ms - SECOND_MS), steps)
     restarts = processes.count_restarts(disturbed)
     has_unchecked_work = baseline.work.has_work and any(
         second.activity.background_calls or not baseline.calling_routes for second in baseline.seconds
@@ -212,10 +207,20 @@ def _finding(
 # ---- The baseline
 
 
-def _choose_baseline(
-    own_seconds: Sequence[Second], all_seconds: Sequence[Second], expectations: Expectations
-) -> Baseline:
-    """Return the task's own baseline or, until that is complete, that of the task before it with the new records."""
+def choose_baseline(
+    seconds: Sequence[Second], faults: Sequence[FaultPeriod], expectations: Expectations
+) -> Baseline | None:
+    """Return the task's own baseline or, until that is complete, that of the task before it with the new records.
+
+    It is None if the task has no record from before its first fault.
+    """
+    # The log learns of a fault's start with a delay, so the second before it may already show its effects. Until there
+    # is a fault, the baseline is what it would be if one began now.
+    first_fault_ms = faults[0].onset_ms if faults else max((second.end_ms for second in seconds[-1:]), default=0)
+    all_seconds = between(seconds, 0, first_fault_ms - SECOND_MS // 2)
+    own_seconds = [second for second in all_seconds if not second.activity.is_from_earlier_task]
+    if not own_seconds:
+        return None
     own_baseline = learn_baseline(own_seconds, expectations)
     objection = object_to_baseline(own_baseline)
     if objection is None or objection.cause is not ServiceCause.STILL_OBSERVING or len(own_seconds) == len(all_seconds):

@@ -44,6 +44,7 @@ from raftchaos.verdicts.evaluation.service.records import (
     WatchedService,
     between,
 )
+from raftchaos.verdicts.evaluation.service.tallies import SecondTally, tally_seconds
 from raftchaos.verdicts.evaluation.windows import FaultWindow
 
 _MAX_INSTANCES: Final = 64
@@ -200,6 +201,14 @@ class ServiceSeries(ProbeSeries):
             return ExpectationStatus(True, healthy_since_ms=max(judgment.well_since_ms for judgment in judgments))
         objection = worst_finding(objections)
         return ExpectationStatus(False if objection.is_failure else None, objection)
+
+    def tallies(self) -> list[SecondTally]:
+        """Return the requests of each instance in each of its seconds, as its judgment counts them."""
+        return [
+            tally
+            for (node, name), instance in self._instances.items()
+            for tally in tally_seconds(instance.seconds, *self._inputs(node, name))
+        ]
 
     def keep_alive_ms(self, at_ms: int) -> int | None:
         """Return the longest time that TCP keep-alive needed for the connections to the dependency just then."""
