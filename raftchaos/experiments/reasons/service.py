@@ -111,6 +111,8 @@ class ServiceCause(StrEnum):
     """The service had no process before the first fault."""
     FAILING_BEFORE = "failingBefore"
     """Most requests of every route failed before the first fault: `count` of `total`."""
+    WELL_AFTER_RESTART = "wellAfterRestart"
+    """A suite run has restarted the service or another one, and no harm was seen afterwards."""
     STILL_BROKEN = "stillBroken"
     """An earlier task has left the service without `subject`, and that was not back before the first fault."""
 

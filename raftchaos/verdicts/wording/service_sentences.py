@@ -164,6 +164,8 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
             return "the service has no process"
         case ServiceCause.FAILING_BEFORE:
             return f"{share} failed without any fault"
+        case ServiceCause.WELL_AFTER_RESTART:
+            return "the service showed no harm after the restart"
         case ServiceCause.STILL_BROKEN:
             return f"an earlier experiment has left the service without {subject}, and that has not changed"
         case _:
@@ -188,7 +190,7 @@ def _advise_on_cause(  # noqa: C901 - one case for each cause
     finding: ServiceFinding, dependency: str, *, has_audit: bool
 ) -> str | None:
     match finding.cause:
-        case ServiceCause.REQUESTS_WELL | ServiceCause.WORK_RESUMED:
+        case ServiceCause.REQUESTS_WELL | ServiceCause.WORK_RESUMED | ServiceCause.WELL_AFTER_RESTART:
             return None
         case ServiceCause.ANSWERS_FAILED:
             return fixes.add_fallback(dependency) if finding.is_failure else None
