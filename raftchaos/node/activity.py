@@ -27,6 +27,7 @@ class Activity:
         self._participants = ParticipantCache()
         self._is_observer = False
         self._is_healthy = True
+        self._is_kept_awake = False
         self._awake = asyncio.Event()
         self._awake.set()
         self._callbacks: list[Callable[[], None]] = []
@@ -49,6 +50,11 @@ class Activity:
     def report_health(self, *, is_healthy: bool) -> None:
         """Keep this peer awake while it is unhealthy, so that its pings tell the leader at once."""
         self._is_healthy = is_healthy
+        self._update()
+
+    def keep_awake(self, is_needed: bool) -> None:
+        """Keep this peer awake, and thus its lease, for work that goes on between two tasks."""
+        self._is_kept_awake = is_needed
         self._update()
 
     async def wait_until_awake(self, timeout: float) -> bool:
@@ -75,7 +81,7 @@ class Activity:
             callback()
 
     def _should_rest(self) -> bool:
-        if not (self.may_rest and self._is_healthy):
+        if self._is_kept_awake or not (self.may_rest and self._is_healthy):
             return False
         node = self._own_node()
         if node is None or node.status is not NodeStatus.ACTIVE:

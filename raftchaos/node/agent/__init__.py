@@ -8,8 +8,8 @@ or reverts faults until they match.
 - `registration` adds the node to the node registry, `lease_renewer` renews its lease, and `halts` handles halts.
   `proxy_keeper` copies the definitions of its proxies into the replicated state, and back after a loss.
 - `sample_reporter` sends the results of probes to the leader, and `call_timing` adds the times of requests and calls.
-  `service_baselines` passes the records from before a task's faults on to the next task, and `refused_calls` adds the
-  proxies' refusals to them.
+  `checks` lets probes, loads and observers outlast the cells of a suite run. `observations` says what an observer
+  watches, and `refused_calls` adds the proxies' refusals to its records.
 - `hooks` calls a task's hooks, `owned_tasks` cancels the tasks whose owner has ended, and `known_secrets` tracks the
   values to conceal.
 - `capability_check` asks other nodes whether they can run a task, `revert_check` whether they have reverted their

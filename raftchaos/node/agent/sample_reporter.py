@@ -1,7 +1,8 @@
 """Collects samples on this node while tasks run, and delivers them reliably to the leader.
 
-`SampleReporter` starts the probes and loads that are assigned to this node. It also samples the traffic of the node's
-proxies, which report their statistics in traffic buckets. `AssertionSampler` adds the samples that assertions need.
+`SampleReporter` starts the probes and loads that are assigned to this node (see `raftchaos.node.agent.checks`). It also
+samples the traffic of the node's proxies, which report their statistics in traffic buckets.
+`AssertionSampler` adds the samples that assertions need.
 These count the requests that arrive at proxies, and the anomalies that the analyst detects.
 `raftchaos.node.agent.call_timing` adds the times of calls and requests. The leader evaluates all samples.
 
@@ -36,14 +37,14 @@ from raftchaos.measurements.probe_failures import (
 )
 from raftchaos.measurements.traffic_bucket import PROXY_BUCKET_LAG_MS, BucketArrivals, BucketClock
 from raftchaos.node.agent.call_timing import CallTimingSampler
+from raftchaos.node.agent.checks import Assignment, Check, Checks, LoadSecond
 from raftchaos.node.agent.observations import assigned_observation
 from raftchaos.node.agent.refused_calls import RefusedCalls
-from raftchaos.node.agent.service_baselines import ServiceBaselines, WatchingProbe
 from raftchaos.node.context import PeerContext
 from raftchaos.node.wakeups import wait_for_event
 from raftchaos.probes.catalog import health, service, traffic
 from raftchaos.probes.results.metric_timing import MetricReading
-from raftchaos.probes.results.response_shapes import ResponseBaseline, TaskBaselines
+from raftchaos.probes.results.response_shapes import ResponseBaseline
 from raftchaos.probes.results.service_activity import ServiceActivity
 from raftchaos.probes.results.write_audit import WriteAuditRequest, WriteAuditStatus
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
@@ -68,6 +69,7 @@ _MAX_BUFFERED_ACTIVITY_BYTES: Final = 8 * 1024 * 1024  # The same for encoded re
 _MAX_SAMPLES_PER_MESSAGE: Final = 1_000
 _MAX_ACTIVITIES_PER_MESSAGE: Final = 100  # Each may take 15 KB, and the message shares a connection with Raft.
 _ACK_TIMEOUT_SECONDS: Final = 1.0  # Unacknowledged samples are sent again after this time.
+_LINGER_POLL_SECONDS: Final = 0.5  # How often lingering checks are tested for the limits that only time reaches.
 _BASELINE_BUCKETS: Final = 60  # The number of buckets kept while no task runs, as the next task's baseline.
 _BASELINE_HOST_LOADS: Final = 10  # The same for the readings of the machine's load.
 
@@ -169,8 +171,9 @@ class SampleReporter:
         set_write_audits: Callable[[Mapping[str, WriteAuditRequest]], None] = lambda audits: None,
         set_baselines: Callable[[BaselinesByKey, BaselinesByKey], None] = lambda probes, loads: None,
         set_observations: Callable[[Mapping[str, Observation]], None] = lambda observations: None,
+        keep_awake: Callable[[bool], None] = lambda is_needed: None,
     ) -> None:
-        """Create the reporter.
+        """Create the reporter. Checks outlast their tasks only if it is also a listener of the node's lease.
 
         Args:
             peer: The context of this peer.
@@ -183,7 +186,9 @@ class SampleReporter:
             set_baselines: Replaces the response baselines of the probes and of the loads, each by key. A probe or load
                 without an entry collects its baseline. This function is always called before the other three.
             set_observations: Replaces the set of watched services. Their results must be passed to `on_observation`.
+            keep_awake: Is told whether the node needs its lease even while no task needs the node.
         """
+        self._keep_awake = keep_awake
         self._peer = peer
         self._set_baselines = set_baselines
         self._set_write_audits = set_write_audits
@@ -203,11 +208,11 @@ class SampleReporter:
         self._probe_assignment = ProbeAssignmentCache()
         self._assertion_sampler = AssertionSampler(latest_analysis)
         self._call_timing_sampler = CallTimingSampler(peer.clock)
-        self._last_inputs: tuple[object, object] = None, None  # The tasks and nodes at the last refresh.
+        self._last_inputs: tuple[object, ...] = (None,) * 5  # The parts of the state that the last refresh has used.
         self._tasks: dict[str, Task] = {}  # Excludes tasks that await approval, which may take days.
-        self._probe_sources: dict[str, tuple[str, ProbeSource]] = {}
-        self._service_probes: dict[str, WatchingProbe] = {}
-        self._service_baselines = ServiceBaselines()
+        self._checks = Checks()
+        self._assignments: list[Assignment] = []
+        self._has_lease = False
         self._refused_calls = RefusedCalls(peer.name)
         self._traffic_probes: dict[tuple[str, int], TrafficProbe] = {}
         self._health_thresholds: dict[tuple[str, int], float] = {}
@@ -230,7 +235,7 @@ class SampleReporter:
             return
         # Traffic recorded before this task is not a valid baseline for the next.
         self._baseline_buckets.clear()
-        watching_probes = ((key, self._probe_sources[key][0]) for key in self._service_probes)
+        watching_probes = ((key, check.task.id) for key, check in self._checks.observers.items() if check.task)
         self._refused_calls.on_bucket(self._peer.state, bucket, watching_probes)
         client_sample = sample_from_bucket(now_ms, bucket, _ALL_TRAFFIC_PROBE)
         open_connections = BucketArrivals.decode(bucket).open_connections
@@ -265,41 +270,49 @@ class SampleReporter:
         """Sample one second of a load's traffic.
 
         Args:
-            key: The load's key, which has the form `TASK/INDEX`.
+            key: The key under which the load was started.
             failure: The last failure in that second, if any.
             response_shapes: The shapes of the good responses, if the load is collecting its baseline.
         """
-        owner_id, _, load_index = key.rpartition("/")
-        owner = self._peer.state.tasks.get(owner_id)
-        if owner is None:
+        check = self._checks.loads.get(key)
+        if check is None:
             return  # These are the last requests of a task that has ended.
-        now_ms = self._now_ms()
-        self._extend(self._call_timing_sampler.on_load_bucket(owner_id, int(load_index), bucket))
-        load = owner.orchestration.load[int(load_index)]
+        if check.task is not None:
+            self._extend(self._call_timing_sampler.on_load_bucket(check.task.id, check.assignment.position, bucket))
+        for second in self._checks.add_result(check, LoadSecond(self._now_ms(), bucket, failure, response_shapes)):
+            self._add_load_second(check, second)
+
+    def _add_load_second(self, check: Check[LoadSecond], second: LoadSecond) -> None:
+        owner = check.assignment.task
+        load = owner.orchestration.load[check.assignment.position]
         whole_load_probe = TrafficProbe(traffic.TrafficParameters(load=load.name), _DEFAULT_EXPECTATION)
-        whole_load_sample = sample_from_bucket(now_ms, bucket, whole_load_probe)
-        self._add(owner_id, ClientTrafficSource(), whole_load_sample)
+        whole_load_sample = sample_from_bucket(second.at_ms, second.bucket, whole_load_probe)
+        self._add(owner.id, ClientTrafficSource(), whole_load_sample)
         if owner.collects_baselines and load.http_request_count:
-            baseline_sample = replace(whole_load_sample, failure=failure, response_shapes=response_shapes)
-            self._add(owner_id, LoadSource(int(load_index)), baseline_sample)
+            shapes = check.run_baseline or second.response_shapes
+            baseline_sample = replace(whole_load_sample, failure=second.failure, response_shapes=shapes)
+            self._add(owner.id, LoadSource(check.assignment.position), baseline_sample)
         for (task_id, index), probe in self._traffic_probes.items():
-            if task_id == owner_id and probe.parameters.load == load.name:
-                sample = sample_from_bucket(now_ms, bucket, probe)
-                self._add(task_id, ProbeSource(index), replace(sample, failure=failure if sample.failed else None))
+            if task_id == owner.id and probe.parameters.load == load.name:
+                sample = sample_from_bucket(second.at_ms, second.bucket, probe)
+                failure = second.failure if sample.failed else None
+                self._add(task_id, ProbeSource(index), replace(sample, failure=failure))
+
+    def current_load_key(self, key: str) -> str | None:
+        """Return `TASK/INDEX` for the task that now has the load which was started under `key`, if there is one."""
+        check = self._checks.loads.get(key)
+        return None if check is None or check.task is None else f"{check.task.id}/{check.assignment.position}"
 
     def on_write_audit(self, key: str, audit_status: WriteAuditStatus) -> None:
-        """Record the progress of a load's write audit. `key` has the form `TASK/INDEX`."""
-        task_id, _, load_index = key.rpartition("/")
-        if (task := self._peer.state.tasks.get(task_id)) is not None:
-            kinds_and_subjects = [(assertion.kind, assertion.subject) for assertion in task.orchestration.assertions]
-            assertion_index = kinds_and_subjects.index(
-                (AssertionKind.AUDIT, task.orchestration.load[int(load_index)].name)
-            )
-            self._add(
-                task_id,
-                AssertionSource(assertion_index),
-                ProbeSample(self._now_ms(), ((0, 0),), write_audit=audit_status),
-            )
+        """Record the progress of a load's write audit."""
+        check = self._checks.loads.get(key)
+        if check is None or check.task is None:
+            return
+        experiment = check.task.orchestration
+        kinds_and_subjects = [(assertion.kind, assertion.subject) for assertion in experiment.assertions]
+        index = kinds_and_subjects.index((AssertionKind.AUDIT, experiment.load[check.assignment.position].name))
+        sample = ProbeSample(self._now_ms(), ((0, 0),), write_audit=audit_status)
+        self._add(check.task.id, AssertionSource(index), sample)
 
     def on_probe_result(
         self,
@@ -322,43 +335,46 @@ class SampleReporter:
             metric_reading: The times that the result describes, if the probe queries metrics.
             body_size: The length of the body of a good HTTP response.
         """
-        if key in self._probe_sources:
-            started_ms = self._now_ms() - int(took_ms)
-            self._add(
-                *self._probe_sources[key],
-                ProbeSample(
-                    at_ms=started_ms,
-                    counts=_counts_of(failure),
-                    failure=failure,
-                    value=value,
-                    duration_ms=int(took_ms),
-                    response_shapes=response_shapes,
-                    is_extra=is_extra,
-                    metric_reading=metric_reading,
-                    body_size=body_size,
-                ),
-            )
+        check = self._checks.probes.get(key)
+        if check is None:
+            return
+        new_sample = ProbeSample(
+            at_ms=self._now_ms() - int(took_ms),
+            counts=_counts_of(failure),
+            failure=failure,
+            value=value,
+            duration_ms=int(took_ms),
+            response_shapes=response_shapes,
+            is_extra=is_extra,
+            metric_reading=metric_reading,
+            body_size=body_size,
+        )
+        samples = self._checks.add_result(check, new_sample)
+        if check.run_baseline and check.assignment.task.collects_baselines:
+            # These responses were compared with the baseline of an earlier task, which thus becomes this task's.
+            samples = [replace(sample, response_shapes=check.run_baseline) for sample in samples]
+        self._add_probe_samples(check, samples)
 
     def on_observation(self, key: str, result: ServiceActivity | ServiceNotObservable) -> None:
         """Record the second that has just ended for an instance that a `service` probe watches."""
-        if key not in self._service_probes:
+        check = self._checks.observers.get(key)
+        if check is None:
             return
-        now_ms = self._now_ms()
-        if isinstance(result, ServiceNotObservable):
-            self._add(*self._probe_sources[key], ProbeSample(now_ms, ((0, 0),), result))
-            return
-        result = self._refused_calls.add_to(result, key)
-        records = (*self._service_baselines.add(self._service_probes[key], result, now_ms), result)
-        # Earlier records get the seconds just before this one, since a gap would look like a pause in the work.
-        for age_seconds, record in zip(reversed(range(len(records))), records, strict=True):
-            sample = ProbeSample(now_ms - 1000 * age_seconds, ((0, 0),), service_activity=record)
-            self._add(*self._probe_sources[key], sample)
+        if isinstance(result, ServiceActivity):
+            record = self._refused_calls.add_to(result, key)
+            self._add_probe_samples(check, self._checks.add_record(check, record, self._now_ms()))
+        elif check.task is not None:
+            self._add_probe_samples(check, [ProbeSample(self._now_ms(), ((0, 0),), result)])
+
+    def _add_probe_samples(self, check: Check[ProbeSample], samples: Iterable[ProbeSample]) -> None:
+        for sample in samples:
+            self._add(check.assignment.task.id, ProbeSource(check.assignment.position), sample)
 
     def on_probe_request(self, key: str, period: RequestPeriod) -> None:
         """Record when a check of a probe was in progress, on the boot clock."""
-        if key in self._probe_sources:
-            task_id, source = self._probe_sources[key]
-            self._extend(self._call_timing_sampler.on_probe_request(task_id, source.index, period))
+        check = self._checks.probes.get(key)
+        if check is not None and check.task is not None:
+            self._extend(self._call_timing_sampler.on_probe_request(check.task.id, check.assignment.position, period))
 
     def on_host_load(self, load: HostLoad) -> None:
         """Record the load of this machine. The latest readings from before a task are sent when it takes part."""
@@ -392,29 +408,31 @@ class SampleReporter:
 
     # ---- Assigning probes and loads
 
+    def on_renewed(self, end: float, epoch: int) -> None:
+        """Note that the node has a lease."""
+        self._has_lease = True
+
+    def on_lapsed(self, epoch: int) -> None:
+        """Stop the checks that have no task. Without a lease, this node may have missed the end of their suite run."""
+        self._has_lease = False
+        if self._checks.is_lingering:
+            self._update_checks()
+
     def _refresh(self) -> None:
-        """Recompute this node's probes, loads and write audits if the tasks or nodes have changed."""
+        """Recompute this node's probes, loads and write audits if a part of the state has changed that they follow."""
         state = self._peer.state
-        if self._last_inputs[0] is state.tasks and self._last_inputs[1] is state.nodes:
+        inputs = state.tasks, state.nodes, state.suite_runs, state.halts, state.unreverted_runs
+        if all(new is old for new, old in zip(inputs, self._last_inputs, strict=True)):
             return
-        self._last_inputs = state.tasks, state.nodes
-        probes: dict[str, ResolvedProbe] = {}
-        loads: dict[str, ResolvedLoad] = {}
-        write_audits: dict[str, WriteAuditRequest] = {}
+        self._last_inputs = inputs
         previous_traffic_probes = self._traffic_probes
         self._traffic_probes = {}
         self._health_thresholds = {}
-        self._probe_sources = {}
-        self._service_probes = {}
+        self._assignments = []
         self._tasks = {
             task_id: task for task_id, task in state.tasks.items() if task.status is not TaskStatus.AWAITING_APPROVAL
         }
-        observed_tasks = {
-            task_id: task
-            for task_id, task in self._tasks.items()
-            if task.orchestration.steady_state or task.orchestration.load
-        }
-        for task_id, task in observed_tasks.items():
+        for task_id, task in self._tasks.items():
             nodes_by_probe = self._probe_assignment.nodes_by_probe(task, state.nodes)
             for index, (probe, nodes) in enumerate(zip(task.probes, nodes_by_probe, strict=True)):
                 if probe.type == traffic.PROBE.type:
@@ -426,41 +444,47 @@ class SampleReporter:
                 elif probe.type == health.PROBE.type:
                     self._health_thresholds[task_id, index] = from_plain(probe.expect, health.HealthExpected).above
                 elif probe.type == service.PROBE.type:
-                    key = f"{task_id}/{index}"
                     observation = assigned_observation(probe, task, self._peer.name, state.nodes)
-                    self._service_probes[key] = _watching_probe(key, observation, task)
-                    self._probe_sources[key] = task_id, ProbeSource(index)
+                    self._assignments.append(Assignment(task, index, observation))
                 else:
-                    probes[f"{task_id}/{index}"] = probe
-                    self._probe_sources[f"{task_id}/{index}"] = task_id, ProbeSource(index)
+                    self._assignments.append(Assignment(task, index, probe))
             for index, load in enumerate(task.orchestration.load):
                 senders = load_senders(load, task, state.nodes)
-                if self._peer.name in senders and load.parameters.audit is not None:
-                    read_back_due = task.status is TaskStatus.RECOVERING
-                    write_audits[f"{task_id}/{index}"] = WriteAuditRequest(
-                        load.parameters,
-                        len(senders),
-                        read_back_due,
-                        read_timeout_seconds(task.orchestration),
-                        task.orchestration.recovery_timeout_seconds,
-                    )
-                if self._peer.name in senders and task.status is not TaskStatus.PAUSED:
-                    rate = load.parameters.requests_per_second / len(senders)
-                    loads[f"{task_id}/{index}"] = replace(
-                        load, parameters=replace(load.parameters, requests_per_second=rate)
-                    )
+                if self._peer.name in senders:
+                    self._assignments.append(_load_assignment(task, index, len(senders)))
         self._extend(self._assertion_sampler.update_tasks(self._tasks.values(), self._baseline_buckets))
         self._extend(self._call_timing_sampler.update_tasks(self._tasks))
-        self._set_baselines(*_baselines_by_key(observed_tasks.values()))
-        self._set_probes(probes)
-        self._service_baselines.set_running_probes(self._service_probes, self._now_ms())
-        self._set_observations({key: probe.observation for key, probe in self._service_probes.items()})
-        self._set_write_audits(write_audits)
-        self._set_loads(loads)
+        self._update_checks()
         if not self._tasks:
             self._samples.clear()
             self._activity_bytes = 0
             self._cached_samples = ()
+        if self._checks.is_lingering:
+            self._wake.set()
+
+    def _update_checks(self) -> None:
+        """Tell the processes which checks are to run now."""
+        checks = self._checks
+        checks.update(self._peer.state, self._assignments, self._now_ms(), has_lease=self._has_lease)
+        self._keep_awake(checks.needs_lease)
+        observations: dict[str, Observation] = {}
+        for key, observer in checks.observers.items():
+            assert isinstance(observer.assignment.definition, Observation)
+            observations[key] = observer.assignment.definition
+        loads: dict[str, ResolvedLoad] = {}
+        write_audits: dict[str, WriteAuditRequest] = {}
+        for key, sender in checks.loads.items():
+            task, _, load, audit = sender.assignment
+            assert isinstance(load, ResolvedLoad)
+            if task.status is not TaskStatus.PAUSED:
+                loads[key] = load
+            if audit is not None:
+                write_audits[key] = audit
+        self._set_baselines(_response_baselines(checks.probes.values()), _response_baselines(checks.loads.values()))
+        self._set_probes({key: check.probe for key, check in checks.probes.items()})
+        self._set_observations(observations)
+        self._set_write_audits(write_audits)
+        self._set_loads(loads)
 
     def _start_traffic_probe(self, task_id: str, index: int, probe: ResolvedProbe) -> TrafficProbe:
         """Create a traffic probe. If it watches proxies, sample the preceding minute as its baseline."""
@@ -477,7 +501,11 @@ class SampleReporter:
         while True:
             self._send()
             awaits_ack = self._acked_number < self._last_number and bool(self._samples)
-            await wait_for_event(self._wake, _ACK_TIMEOUT_SECONDS if awaits_ack else None)
+            timeout = _ACK_TIMEOUT_SECONDS if awaits_ack else None
+            if self._checks.is_lingering:
+                self._update_checks()
+                timeout = _LINGER_POLL_SECONDS
+            await wait_for_event(self._wake, timeout)
             self._wake.clear()
 
     def _send(self) -> None:
@@ -514,29 +542,27 @@ def _activity_bytes_of(task_sample: TaskSample) -> int:
     return 0 if activity is None else len(pack(activity))
 
 
-def _watching_probe(key: str, observation: Observation, task: Task) -> WatchingProbe:
-    cell = task.orchestration.cell
-    return WatchingProbe(
-        key=key,
-        observation=observation,
-        run_started_ms=None if cell is None else cell.run_started_ms,
-        has_task_started=task.started_ms > 0,
-    )
-
-
-def _baselines_by_key(tasks: Iterable[Task]) -> tuple[BaselinesByKey, BaselinesByKey]:
-    """Return the response baselines of the probes and of the loads of all tasks that no longer collect them."""
-    probe_baselines: dict[str, ResponseBaseline] = {}
-    load_baselines: dict[str, ResponseBaseline] = {}
-    for task in tasks:
-        if task.collects_baselines:
-            continue
-        baselines = task.response_baselines or TaskBaselines(
-            probes=((),) * len(task.orchestration.steady_state), loads=((),) * len(task.orchestration.load)
+def _load_assignment(task: Task, index: int, sender_count: int) -> Assignment:
+    """Return one sender's share of a load, with its write audit."""
+    load = task.orchestration.load[index]
+    audit = None
+    if load.parameters.audit is not None:
+        audit = WriteAuditRequest(
+            load.parameters,
+            sender_count,
+            task.status is TaskStatus.RECOVERING,
+            read_timeout_seconds(task.orchestration),
+            task.orchestration.recovery_timeout_seconds,
+            task=task.id,
         )
-        probe_baselines |= {f"{task.id}/{index}": baseline for index, baseline in enumerate(baselines.probes)}
-        load_baselines |= {f"{task.id}/{index}": baseline for index, baseline in enumerate(baselines.loads)}
-    return probe_baselines, load_baselines
+    rate = load.parameters.requests_per_second / sender_count
+    # The nodes are left out, because the load process starts a load anew if it changes in any way.
+    return Assignment(task, index, ResolvedLoad(load.name, replace(load.parameters, requests_per_second=rate)), audit)
+
+
+def _response_baselines(checks: Iterable[Check[ProbeSample] | Check[LoadSecond]]) -> BaselinesByKey:
+    """Return the response baselines of the probes or loads that no longer collect them."""
+    return {check.key: baseline for check in checks if (baseline := check.response_baseline) is not None}
 
 
 def _counts_of(failure: ProbeFailure | None) -> tuple[tuple[int, int]]:

@@ -145,6 +145,7 @@ class Monitoring:
             set_loads=self.load.set_loads,
             set_write_audits=self.load.set_audits,
             set_baselines=self._set_baselines,
+            keep_awake=peer.activity.keep_awake,
             latest_health=lambda: self.health.sample,
             latest_analysis=self.analyst.request_report,
         )
@@ -172,6 +173,16 @@ class Monitoring:
             self.report_store,
         )
         return tuple(component.run() for component in components)
+
+    def on_renewed(self, end: float, epoch: int) -> None:
+        """Pass a renewal of the node's lease to the components that act only while it lasts."""
+        self.load.on_renewed(end, epoch)
+        self._sample_reporter.on_renewed(end, epoch)
+
+    def on_lapsed(self, epoch: int) -> None:
+        """Pass the expiry of the lease to the same components."""
+        self.load.on_lapsed(epoch)
+        self._sample_reporter.on_lapsed(epoch)
 
     def _set_baselines(self, probe_baselines: BaselinesByKey, load_baselines: BaselinesByKey) -> None:
         self.probes.set_baselines(probe_baselines)
@@ -212,7 +223,8 @@ class Monitoring:
     def _on_load_result(self, result: LoadResult) -> None:
         self.analytics_feed.on_load(result.bucket)
         self._sample_reporter.on_load_bucket(result.key, result.bucket, result.last_failure, result.response_shapes)
-        self.report_store.on_load_bucket(result.key, result.bucket)
+        if (key := self._sample_reporter.current_load_key(result.key)) is not None:
+            self.report_store.on_load_bucket(key, result.bucket)
 
     def _storage_moved_by(self, run_id: str) -> frozenset[Storage]:
         run = RunId.parse(run_id)

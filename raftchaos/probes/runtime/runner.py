@@ -79,9 +79,9 @@ class ProbeRunner:
         self.set_probes(message.probes)
 
     def set_probes(self, probes: Mapping[str, ResolvedProbe]) -> None:
-        """Replace the set of probes. A probe keeps running, and stays logged in, if only its timeout has changed."""
+        """Replace the set of probes. One keeps running, logged in and connected, if only its timing has changed."""
         for key, (probe, task) in list(self._running.items()):
-            if key in probes and replace(probes[key], timeout_seconds=probe.timeout_seconds) == probe:
+            if key in probes and _differs_only_in_timing(probes[key], probe):
                 self._running[key] = probes[key], task
             else:
                 task.cancel()
@@ -102,7 +102,8 @@ class ProbeRunner:
         schedule = CheckSchedule(probe, time.monotonic() - stagger_fraction * probe.interval_seconds)
         try:
             while True:
-                probe, _ = self._running[key]  # The timeout may have changed.
+                probe, _ = self._running[key]  # The timing may have changed.
+                schedule.follow(probe)
                 if isinstance(prober, HttpProber):
                     prober.response_checker.baseline = self._baselines.get(key)
                 started_at = time.monotonic()
@@ -114,6 +115,15 @@ class ProbeRunner:
                 await asyncio.sleep(schedule.next_check_at - time.monotonic())
         finally:
             await prober.close()
+
+
+def _differs_only_in_timing(new: ResolvedProbe, old: ResolvedProbe) -> bool:
+    return old == replace(
+        new,
+        timeout_seconds=old.timeout_seconds,
+        allows_extra_checks=old.allows_extra_checks,
+        expects_scattered_errors=old.expects_scattered_errors,
+    )
 
 
 class _UnsupportedProber(Prober):

@@ -43,8 +43,7 @@ class CheckSchedule:
         """Start a schedule whose first regular check is, or was, due at `first_check_at`."""
         self.next_check_at = first_check_at
         self._interval = probe.interval_seconds
-        self._allows_extra_checks = probe.allows_extra_checks
-        self._expects_scattered_errors = probe.expects_scattered_errors
+        self.follow(probe)
         self.have_faults_begun = False
         """Whether the baseline has ended. The caller sets this."""
         self._regular_check_at = first_check_at
@@ -54,6 +53,11 @@ class CheckSchedule:
         self._regular_failures_in_a_row = 0
         self._is_strained = False
         """Whether one of these failures showed that the service cannot take more requests."""
+
+    def follow(self, probe: ResolvedProbe) -> None:
+        """Take over when a probe makes extra checks. That may change when it goes on to another task."""
+        self._allows_extra_checks = probe.allows_extra_checks
+        self._expects_scattered_errors = probe.expects_scattered_errors
 
     def on_check(
         self, started_at: float, ended_at: float, failure: ProbeFailure | None, jitter_share: float = 0
