@@ -88,6 +88,8 @@ class Check[R: _Result]:
     lingers_since_ms: int | None = None
     run_baseline: ResponseBaseline | None = None
     """The shapes of the good HTTP responses before the first fault that the check has met."""
+    baseline_given_to: tuple[str, int] | None = None
+    """The task that was last given `run_baseline`, and the start of its baseline, which a redirect begins anew."""
     history: dict[str, deque[R]] = field(default_factory=dict)
     """The latest results of each observed instance. A probe or a load has one entry, with an empty name."""
     calm_since_ms: int = 0
@@ -106,7 +108,17 @@ class Check[R: _Result]:
         task = self.task
         if task is None or task.collects_baselines:
             return self.run_baseline
-        return _recorded_baseline(self.assignment) or self.run_baseline or ()
+        return self.run_baseline or _recorded_baseline(self.assignment) or ()
+
+    def shapes_for_task(self, at_ms: int, own_shapes: ResponseBaseline | None) -> ResponseBaseline | None:
+        """Return the shapes to send with a result. A task that collects its baseline gets `run_baseline`, once."""
+        task = self.assignment.task
+        recipient = task.id, task.baseline_since_ms
+        is_due = task.collects_baselines and at_ms >= task.baseline_since_ms and recipient != self.baseline_given_to
+        if not (self.run_baseline and is_due):
+            return own_shapes
+        self.baseline_given_to = recipient
+        return self.run_baseline
 
     @property
     def probe(self) -> ResolvedProbe:

@@ -289,7 +289,7 @@ class SampleReporter:
         whole_load_sample = sample_from_bucket(second.at_ms, second.bucket, whole_load_probe)
         self._add(owner.id, ClientTrafficSource(), whole_load_sample)
         if owner.collects_baselines and load.http_request_count:
-            shapes = check.run_baseline or second.response_shapes
+            shapes = check.shapes_for_task(second.at_ms, second.response_shapes)
             baseline_sample = replace(whole_load_sample, failure=second.failure, response_shapes=shapes)
             self._add(owner.id, LoadSource(check.assignment.position), baseline_sample)
         for (task_id, index), probe in self._traffic_probes.items():
@@ -349,10 +349,10 @@ class SampleReporter:
             metric_reading=metric_reading,
             body_size=body_size,
         )
-        samples = self._checks.add_result(check, new_sample)
-        if check.run_baseline and check.assignment.task.collects_baselines:
-            # These responses were compared with the baseline of an earlier task, which thus becomes this task's.
-            samples = [replace(sample, response_shapes=check.run_baseline) for sample in samples]
+        samples = [
+            replace(sample, response_shapes=check.shapes_for_task(sample.at_ms, sample.response_shapes))
+            for sample in self._checks.add_result(check, new_sample)
+        ]
         self._add_probe_samples(check, samples)
 
     def on_observation(self, key: str, result: ServiceActivity | ServiceNotObservable) -> None:
