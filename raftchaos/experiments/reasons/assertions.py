@@ -245,6 +245,12 @@ class WritesVerified(BaseReason, frozen=True):
     out_of_order: DefectiveWrites | None = None
 
 
+class JobsFinishAgain(BaseReason, frozen=True):
+    """Jobs have finished since the faults. Nothing else is asked of a task that repairs a service."""
+
+    load: str
+
+
 class AuditNotFinished(BaseReason, frozen=True):
     """A node never compared its write log with the store."""
 
@@ -267,7 +273,7 @@ class AuditStateLost(BaseReason, frozen=True):
 
 
 class JobsNotDone(BaseReason, frozen=True):
-    """Confirmed writes are missing while the worker that stores them is silent, so they may still be in its queue."""
+    """Confirmed writes are missing while no job finishes, so they may still be in a queue."""
 
     load: str
     count: int | None = None
@@ -284,6 +290,7 @@ AssertionReason = (
     | UnexplainedAnomalies
     | AnomaliesNotReported
     | WritesVerified
+    | JobsFinishAgain
     | WriteAuditGap
 )
 """Any result of an assertion."""

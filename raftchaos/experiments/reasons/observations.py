@@ -291,6 +291,47 @@ class NoResponseBaseline(BaseReason, frozen=True):
     last_failure: ProbeFailure | None = None
 
 
+# ---- The jobs of an audit, which are its confirmed writes. A job has *finished* once its record can be read.
+
+
+class JobsNeverSeen(BaseReason, frozen=True):
+    """No job has ever been read back, so the audit's read URL may be wrong."""
+
+    load: str
+    waiting: int
+    seconds: int
+    """The age of the oldest job."""
+    status: int
+    """The HTTP status of the latest read, or 0 if there is none."""
+    failure: ProbeFailure | None = None
+    """The reason why that read has failed. It is None if the response only lacked the job."""
+
+
+class JobsNotFinishing(BaseReason, frozen=True):
+    """Jobs used to finish, but none of the `waiting` ones has in the last `seconds` seconds."""
+
+    load: str
+    waiting: int
+    seconds: int
+    failure: ProbeFailure | None = None
+    """The reason why the jobs cannot be read, if they cannot."""
+
+
+class TooFewJobsFinished(BaseReason, frozen=True):
+    """Jobs have not been finishing for long enough to show a recovery."""
+
+    load: str
+
+
+class JobsRefused(BaseReason, frozen=True):
+    """The service no longer accepts jobs."""
+
+    load: str
+
+
+JobObservation = JobsNeverSeen | JobsNotFinishing | TooFewJobsFinished | JobsRefused
+"""Any reason why the jobs of an audit do not show a healthy system."""
+
 MetricObservation = (
     WindowOutOfRange
     | OutOfRangeNearFault
@@ -326,5 +367,6 @@ Observation = (
     | NoWriteConfirmed
     | NoResponseBaseline
     | AnyServiceFinding
+    | JobObservation
 )
 """Any reason why a service is unhealthy, or not known to be healthy."""

@@ -34,7 +34,9 @@ class WriteAuditRequest(Record, frozen=True):
     recovery_seconds: Finite = 0.0
     """How long after the faults the store may be unable to accept writes, or to make them visible."""
     task: str = ""
-    """The task whose writes are audited. A load that outlasts a task begins a new log when this changes."""
+    """The task whose writes are audited. A load that outlasts a task begins a new *round* when this changes."""
+    follows_jobs: bool = False
+    """Whether each write is a job, which is read back as soon as it may be done, and not only after the faults."""
 
 
 class WriteSummary(Record, frozen=True, array_like=True):
@@ -68,7 +70,9 @@ class WriteAuditFindings(Record, frozen=True, array_like=True):
 class WriteAuditStatus(Record, frozen=True, array_like=True):
     """A node's report on a write log.
 
-    A report is sent when the first write is confirmed, whenever `failure` changes, and when the audit ends.
+    A report is sent when the first write is confirmed, whenever `failure` changes, and when the writes are verified. An
+    audit that follows jobs also reports every second. The counts begin with the round. In the final report, `confirmed`
+    and `failed` count the verified writes instead, which include those that the previous round has left over.
     """
 
     log_name: Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)]
@@ -85,10 +89,10 @@ class WriteAuditStatus(Record, frozen=True, array_like=True):
     failed: Count = 0
     """The number of writes that were not confirmed."""
     is_final: bool = False
-    """Whether this is the final report."""
+    """Whether this is the report of the verification. Later ones only tell how the jobs go on."""
     findings: WriteAuditFindings | None = None
     failure: ProbeFailure | None = None
-    """The reason why no write has been confirmed yet.
+    """The reason why no write of the round has been confirmed yet.
 
     In the final report, it is instead the reason why the findings are missing or incomplete.
     """
@@ -96,6 +100,16 @@ class WriteAuditStatus(Record, frozen=True, array_like=True):
     """The number of confirmed writes that have been read back so far. For jobs, that means that they are done."""
     oldest_waiting_ms: Count = 0
     """For how long the oldest confirmed write has been waiting to be read back."""
+    waiting: Count = 0
+    """The number of confirmed writes that are waiting to be read back, including a backlog from earlier rounds."""
+    last_done_age_ms: Count | None = None
+    """The shortest time within which a job is known to have finished, or None if none has in any round."""
+    read_status: Count = 0
+    """The HTTP status of the latest read of a job, or 0 if there is none."""
+    read_failure: ProbeFailure | None = None
+    """The reason why the latest read of a job has failed."""
+    task: str = ""
+    """The `task` of the round. A report may still be on its way when the next round begins."""
 
 
 class WriteLog:
@@ -135,12 +149,14 @@ class WriteLog:
         """Return whether a recorded write was confirmed."""
         return self._confirmed_at[number - 1] < math.inf
 
-    def count_confirmed(self, last_number: int) -> int:
-        """Return how many of the writes up to `last_number` were confirmed."""
-        times = self._confirmed_at[:last_number]
+    def count_confirmed(self, last_number: int, first_number: int = 1) -> int:
+        """Return how many of the writes from `first_number` to `last_number` were confirmed."""
+        times = self._confirmed_at[first_number - 1 : last_number]
         return len(times) - times.count(math.inf)
 
-    def compare(self, stored_numbers: Iterable[int], last_number: int, *, ordered: bool) -> WriteAuditFindings:
+    def compare(
+        self, stored_numbers: Iterable[int], last_number: int, *, ordered: bool, first_number: int = 1
+    ) -> WriteAuditFindings:
         """Compare the log with the contents of the store.
 
         The order is checked against real time, as in linearizability: concurrent writes may be stored in any order, and
@@ -150,9 +166,10 @@ class WriteLog:
             stored_numbers: The sequence numbers of the records in the store. A duplicated record appears repeatedly.
             last_number: The last write to compare. All writes up to it must have ended.
             ordered: Whether `stored_numbers` are in the order in which the store wrote them.
+            first_number: The first write to compare.
         """
         last_number = min(last_number, len(self._sent_at))
-        copy_counts = Counter(number for number in stored_numbers if 0 < number <= last_number)
+        copy_counts = Counter(number for number in stored_numbers if first_number <= number <= last_number)
         out_of_order = []
         if ordered:
             latest_sent_at = -math.inf
@@ -161,9 +178,7 @@ class WriteLog:
                 if self._confirmed_at[number - 1] < latest_sent_at:
                     out_of_order.append(number)
                 latest_sent_at = max(latest_sent_at, self._sent_at[number - 1])
-        confirmed_numbers = (
-            number for number, time in enumerate(self._confirmed_at[:last_number], 1) if time < math.inf
-        )
+        confirmed_numbers = filter(self.is_confirmed, range(first_number, last_number + 1))
         return WriteAuditFindings(
             lost=self._summarize([number for number in confirmed_numbers if number not in copy_counts]),
             duplicated=self._summarize(sorted(number for number, count in copy_counts.items() if count > 1)),

@@ -5,5 +5,6 @@ field `audit` configures the audit. Each audit has a random *audit ID*, which di
 other audits in the same store.
 
 - `recorder` performs and logs the writes, reads the records back and reports the findings.
+- `jobs` chooses the records to read while the load runs, which shows whether a worker finishes its jobs.
 - `http` is the client that writes and reads the records through the service.
 """

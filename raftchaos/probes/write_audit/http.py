@@ -8,6 +8,7 @@ import re
 from collections import Counter
 from collections.abc import Container, Iterator, Mapping
 from functools import partial
+from http import HTTPStatus
 from typing import Final, NamedTuple
 
 import aiohttp
@@ -116,11 +117,19 @@ class HttpStore:
         self.unreadable_records: dict[int, StoreFailure] = {}
         """The records that the last `read` omitted although they may exist, each with the store's error."""
         self.reads_all_records = RECORD_PLACEHOLDER in url
+        self.last_read_status = 0
+        """The HTTP status of the latest read of a record that was written, or 0 if there is none."""
+        self._missing_record: _MissingRecordResponse | None = None
+        self._access = access
         self._name_pattern = re.compile(rb"%s-(\d{1,9})-r" % audit_id.encode())
         self._session = session
         self._preceding_requests = session.plan.read_requests[:-1]
         self._write_checker = write_checker
         self._missing_statuses = (load.audit and load.audit.missing_status) or _NOT_FOUND_STATUSES
+
+    def copy_reader(self) -> HttpStore:
+        """Return another client for reading, which has the same login but its own connections."""
+        return HttpStore(self.url, self.load, self.audit_id, self._access, self._session, write_checker=None)
 
     def _insert_record_name(self, text: str, number: int) -> str:
         """Replace the placeholder in `text` with the name of a record.
@@ -163,15 +172,32 @@ class HttpStore:
             raise StoreOperationError(failure, iteration.status)
         return iteration.status
 
-    async def read(self, last_number: int) -> list[int]:
-        """Return the numbers of the stored records, with duplicates twice. Those above `last_number` may be omitted."""
+    async def read(self, last_number: int, first_number: int = 1) -> list[int]:
+        """Return the numbers of the stored records, with duplicates twice. Those outside the range may be omitted."""
         await self.prepare()
         if RECORD_PLACEHOLDER not in self.url:
             # The URL has no placeholder, so the record number 0 is only a dummy.
             return _infer_copies(await self._count_mentions(0, range(1, limits.MAX_AUDITED_WRITES + 1)))
-        return await self._read_individually(last_number)
+        return await self._read_individually(range(first_number, last_number + 1))
 
-    async def _read_individually(self, last_number: int) -> list[int]:
+    async def has_record(self, number: int) -> bool:
+        """Return whether a record exists, usually with one request. The URL must contain `RECORD_PLACEHOLDER`."""
+        await self.prepare()
+        if self._missing_record is None:
+            self._missing_record = await self._read_missing_record()
+        try:
+            mention_count = (await self._count_mentions(number, [number]))[number]
+        except StoreOperationError as error:
+            # A wrong URL or login gives every record the same client error, which must not pass for "not yet".
+            if error.status == self._missing_record.error_status and error.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
+                return False
+            raise
+        if mention_count and self._missing_record.error_status:
+            # The error may have been temporary, and the mention only an echo.
+            self._missing_record = await self._read_missing_record()
+        return mention_count > self._missing_record.echo_count
+
+    async def _read_individually(self, wanted_numbers: range) -> list[int]:
         """Read each record with its own request.
 
         Record 0 is never written, so the response to it shows how the service treats a missing record. Some services
@@ -180,7 +206,7 @@ class HttpStore:
         self.unreadable_records = {}
         missing_record = await self._read_missing_record()
         counts: Counter[int] = Counter()
-        numbers = iter(range(1, last_number + 1))
+        numbers = iter(wanted_numbers)
         try:
             async with asyncio.TaskGroup() as group:
                 for _ in range(_MAX_CONCURRENT_READS):
@@ -237,6 +263,8 @@ class HttpStore:
         iteration = self._session.begin([*self._preceding_requests, SequenceRequest(path=path)])
         async with asyncio.timeout(self.load.timeout_seconds if self.reads_all_records else None):
             failure = await iteration.run(self._check_read, send=send, request_id=f"{self.audit_id}-GET-{number}")
+        if number or not self.reads_all_records:
+            self.last_read_status = iteration.status
         if failure is None:
             return mentions
         if not iteration.sequence.is_at_last_request:

@@ -36,7 +36,7 @@ from raftchaos.common.records.record import MAX_INT64
 from raftchaos.experiments.probe_summaries import CountsDuringFaults, StoredProbeSummary
 from raftchaos.experiments.reasons.assertions import SuccessRateUnknown
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.reasons.observations import Observation
+from raftchaos.experiments.reasons.observations import NoResponseBaseline, Observation
 from raftchaos.experiments.reasons.steady_state import (
     AfterOneShotFault,
     ClientRequestCount,
@@ -72,6 +72,7 @@ from raftchaos.verdicts.evaluation.recovery import (
     decision_timeout_seconds,
     evaluate_one_shot_recovery,
     evaluate_recovery,
+    evaluate_stopped_jobs,
 )
 from raftchaos.verdicts.evaluation.redirects import Switch, current_switch, evaluate_switch
 from raftchaos.verdicts.evaluation.response_times import response_times
@@ -99,6 +100,7 @@ from raftchaos.verdicts.evaluation.windows import (
     window_since,
     window_since_one_shot,
 )
+from raftchaos.verdicts.evaluation.write_audit import is_repair
 
 MAX_RECONNECT_WAIT_SECONDS: Final = 30.0
 """The longest wait after the last fault for clients to reopen the connections that they had before the faults."""
@@ -294,6 +296,8 @@ class SteadyStateEvaluator(Evaluator):
         statuses += monitor.assertions.baseline_statuses(self._now_ms)
         if task.collects_baselines:
             statuses += monitor.baselines.statuses()
+        if is_repair(task.orchestration):  # The broken service may refuse every job.
+            statuses = [status for status in statuses if not isinstance(status.observation, NoResponseBaseline)]
         breached_status = next((status for status in statuses if status.holds is False), None)
         if unobservable_reason:
             return HealthAssessment(breach=Explanation.of(ReasonCategory.UNKNOWN, unobservable_reason))
@@ -453,7 +457,8 @@ class SteadyStateEvaluator(Evaluator):
 
         statuses = self._statuses(task, ProbePhase.AFTER)
         _, recovery_start_ms = current_phase(task, runs)
-        recovery = self._evaluate_recovery(task, recovery_start_ms, statuses)
+        job_statuses = self._monitor_for(task).assertions.job_statuses(self._now_ms, recovery_start_ms, statuses)
+        recovery = self._evaluate_recovery(task, recovery_start_ms, statuses, job_statuses)
         probe_names = [probe.name for probe in task.orchestration.steady_state if ProbePhase.AFTER in probe.during]
         status_by_probe = dict(zip(probe_names, statuses, strict=True))
         assertions = self._evaluate_assertions(task, fault_period, summaries, status_by_probe)
@@ -543,8 +548,11 @@ class SteadyStateEvaluator(Evaluator):
         The service must recover between two faults, just as it must after the last fault. Otherwise, the next fault
         would hide a late recovery or be blamed for the outage.
         """
-        statuses = self._statuses(task, ProbePhase.AFTER)
         monitor = self._monitor_for(task)
+        probe_statuses = self._statuses(task, ProbePhase.AFTER)
+        job_statuses = monitor.assertions.job_statuses(self._now_ms, faults_ended_ms, probe_statuses)
+        statuses = [*job_statuses, *probe_statuses]
+        jobs_finish = all(status.holds for status in job_statuses)
         expectations = [
             expectation
             for series in monitor.series_in_phase(ProbePhase.AFTER)
@@ -560,7 +568,8 @@ class SteadyStateEvaluator(Evaluator):
             self._first_update_ms - STABLE_STREAK_MS,
         )
         was_stable_earlier = all(0 < expectation.stats.stable_since_ms <= deadline_ms for expectation in expectations)
-        # A `service` probe needs no such assumption, because its judgment does not depend on when it is made.
+        # Jobs and `service` probes need no such assumption, because their judgment does not depend on when it is made.
+        was_stable_earlier &= jobs_finish
         was_stable_earlier &= all(series.status(self._now_ms).holds for series in monitor.service_series.values())
         if monitor.last_healthy_ms <= faults_ended_ms and expectations and was_stable_earlier:
             monitor.last_healthy_ms = self._now_ms
@@ -568,7 +577,7 @@ class SteadyStateEvaluator(Evaluator):
         # Once the service has recovered between two steps, later problems are not attributed to the previous fault.
         already_recovered = not task.recovering_since_ms and monitor.last_healthy_ms > faults_ended_ms
         recovery = self._evaluate_recovery(
-            task, monitor.last_healthy_ms if already_recovered else faults_ended_ms, statuses
+            task, monitor.last_healthy_ms if already_recovered else faults_ended_ms, probe_statuses, job_statuses
         )
         problem = recovery.breach or recovery.inconclusive
         if already_recovered and all(status.holds is not False for status in statuses) and not is_down:
@@ -578,7 +587,8 @@ class SteadyStateEvaluator(Evaluator):
             monitor.last_healthy_ms = self._now_ms
 
         is_decided = recovery.is_decided and (bool(problem) or self._clients_reconnected(task))
-        assertions_ready = not monitor.assertions.awaits_samples(
+        # While no job finishes, a lost one cannot be told from one that waits.
+        assertions_ready = (bool(problem) and not jobs_finish) or not monitor.assertions.awaits_samples(
             self._now_ms, task.recovering_since_ms, self._live_nodes()
         )
         has_all_samples = self._delivery_time_passed(self._first_update_ms)
@@ -595,12 +605,16 @@ class SteadyStateEvaluator(Evaluator):
         return HealthAssessment(wait_reason, Explanation.of(category, problem, summary))
 
     def _evaluate_recovery(
-        self, task: Task, faults_ended_ms: int, statuses: list[ExpectationStatus]
+        self, task: Task, faults_ended_ms: int, statuses: list[ExpectationStatus], job_statuses: list[ExpectationStatus]
     ) -> RecoveryEvaluation:
         """Evaluate the recovery, and make a breach inconclusive if periodic outages or a confounder explain it."""
         runs = [run for run in self._state.runs_of(task.id) if run.active_ms]
         monitor = self._monitor_for(task)
-        result = evaluate_recovery(self._now_ms, task, faults_ended_ms, statuses)
+        if stopped := evaluate_stopped_jobs(self._now_ms, task, faults_ended_ms, job_statuses):
+            if stopped.breach and (cause := self._find_confounder(task, (), *stopped.breach_interval)):
+                return RecoveryEvaluation(is_decided=True, inconclusive=Confounded(stopped.breach, cause))
+            return stopped
+        result = evaluate_recovery(self._now_ms, task, faults_ended_ms, [*job_statuses, *statuses])
         probe_series = monitor.series_in_phase(ProbePhase.CHAOS)
         if result.is_decided and not (result.breach or task.final_status):
             result = (

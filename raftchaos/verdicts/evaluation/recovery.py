@@ -125,6 +125,24 @@ def evaluate_recovery(
     return RecoveryEvaluation(is_decided=True, time_to_recovery_ms=healthy_since_ms - faults_ended_ms)
 
 
+def evaluate_stopped_jobs(
+    now_ms: int, task: Task, faults_ended_ms: int, job_statuses: Sequence[ExpectationStatus]
+) -> RecoveryEvaluation | None:
+    """Return the result if the jobs of an audit have not finished in the time to recover, and otherwise None.
+
+    That is what the users suffer, so it comes before the evidence of any probe, and waits for none of them.
+    """
+    stopped = next((status for status in job_statuses if status.holds is False), None)
+    if stopped is None:
+        return None
+    limit_seconds = task.orchestration.recovery_timeout_seconds
+    if now_ms - faults_ended_ms < (limit_seconds + CONFIRMATION_SECONDS) * 1000:
+        return RecoveryEvaluation(is_decided=False)
+    assert stopped.observation is not None  # `observation` is None only if the expectations are met.
+    breach = NotRecovered(limit_seconds, stopped.observation)
+    return RecoveryEvaluation(is_decided=True, breach=breach, breach_interval=stopped.breach_interval)
+
+
 def evaluate_one_shot_recovery(
     now_ms: int, task: Task, runs: list[Run], probe_series: list[ProbeSeries], window: FaultWindow
 ) -> RecoveryEvaluation | None:

@@ -60,6 +60,10 @@ def outcome_until_recovered(
         for series in monitor.series_in_phase(ProbePhase.AFTER)
         if not series.has_window
     ]
+    # The worker may finish the jobs that it has when the faults begin, so the silence is shorter than the wait.
+    job_statuses = monitor.assertions.job_statuses(until_ms, start_ms, statuses, limit_ms // 2)
+    stopped_jobs = [status for status in job_statuses if status.holds is False]
+    statuses = stopped_jobs or [*statuses, *job_statuses]
     outcome = _evaluate_wait(statuses, start_ms, until_ms, limit_ms, has_ended=window.has_ended)
     if outcome is None:
         return None

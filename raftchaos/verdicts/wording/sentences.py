@@ -8,6 +8,7 @@ Wherever a function has the parameter `plain`, it means the same as in `describe
 import math
 import re
 from collections.abc import Iterable
+from http import HTTPStatus
 from typing import Final, assert_never
 
 from raftchaos.cluster.state import run_reasons
@@ -96,6 +97,8 @@ def _clauses(reasons: Iterable[AnyReason], plain: bool) -> str:
 def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one flat case for each reason
     if isinstance(reason, observations.MetricObservation):
         return _metric_observation(reason)
+    if isinstance(reason, observations.JobObservation):
+        return _job_observation(reason)
     match reason:
         case observations.TooManyErrors(observations.LowThroughput() as errors):
             return f"{_errors(errors)}, expected more than {_number(errors.promised_per_second)}"
@@ -155,6 +158,33 @@ def _observation(reason: observations.Observation) -> str:  # noqa: C901 - one f
             example = f" ({describe_failure(last_failure)})" if last_failure else ""
             amount = f"only {good} of its requests" if good else "none of its requests"
             return f"the load {_quoted(load)} has no baseline, because {amount} succeeded{example}"
+        case _:
+            assert_never(reason)
+
+
+def _job_observation(reason: observations.JobObservation) -> str:
+    match reason:
+        case observations.JobsNeverSeen(load, waiting, seconds, status, failure):
+            unseen = f"{_quoted(load)} has not read back any of {_count(waiting, 'accepted job')} in {seconds} s"
+            if failure:
+                return f"{unseen}: the audit's read URL does not work ({describe_failure(failure)})"
+            if not status:
+                return unseen
+            if HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
+                return (
+                    f"{unseen}: the audit's read URL answers {status} without the job's name; the response must "
+                    "contain the name once the job is done"
+                )
+            return f"{unseen}: the audit's read URL answers {status}, so either it is wrong or no job gets done"
+        case observations.JobsNotFinishing(_, waiting, seconds, failure):
+            jobs = "the only accepted job was not" if waiting == 1 else f"none of {_grouped(waiting)} accepted jobs was"
+            if failure:
+                return f"{jobs} read back in {seconds} s ({describe_failure(failure)})"
+            return f"{jobs} finished in {seconds} s"
+        case observations.TooFewJobsFinished(load):
+            return f"too few jobs of {_quoted(load)} have finished since the fault"
+        case observations.JobsRefused(load):
+            return f"the jobs of {_quoted(load)} are no longer accepted"
         case _:
             assert_never(reason)
 
@@ -433,6 +463,8 @@ def _assertion(reason: assertions.AssertionReason) -> str:
             return f"{node} has not reported its anomalies"
         case assertions.WritesVerified():
             return _verified_writes(reason)
+        case assertions.JobsFinishAgain(load):
+            return f"the jobs of {_quoted(load)} are being finished again"
         case _:
             assert_never(reason)
 
@@ -514,7 +546,7 @@ def _write_audit_gap(reason: assertions.WriteAuditGap) -> str:
         case assertions.AuditReadFailed(_, node, failure):
             return f"{describe_failure(failure)} ({node})"
         case assertions.JobsNotDone(_, count):
-            return f"{count or 'some'} of these jobs are not done, and may still be waiting for the silent worker"
+            return f"{count or 'some'} of these jobs are not done, and may still be waiting in a queue"
         case assertions.AuditStateLost():
             return "a node that sent them was lost, along with its record of them"
         case _:

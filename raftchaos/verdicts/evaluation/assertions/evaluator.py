@@ -1,8 +1,9 @@
 """Route the samples of a task to the evaluators of its assertions, and collect their results."""
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from raftchaos.cluster.state.evaluation import StoredAssertionResult
+from raftchaos.common.records.record import MAX_INT64
 from raftchaos.experiments.probe_summaries import StoredProbeSummary
 from raftchaos.experiments.resolved import AssertionKind, ResolvedOrchestration
 from raftchaos.verdicts.evaluation.assertions.anomalies import AnomalyCounts
@@ -48,8 +49,9 @@ class AssertionEvaluator:
                 self._transitions[index].on_sample(node, task_sample.sample)
             case AssertionSource(index) if index in self._request_rates:
                 self._request_rates[index].on_sample(task_sample.sample)
-            case AssertionSource(index) if index in self._write_audits and task_sample.sample.write_audit is not None:
-                self._write_audits[index].on_status(node, task_sample.sample.at_ms, task_sample.sample.write_audit)
+            case AssertionSource(index) if index in self._write_audits and (status := task_sample.sample.write_audit):
+                if status.task in ("", task_sample.task):
+                    self._write_audits[index].on_status(node, task_sample.sample.at_ms, status)
             case AssertionSource(index) if index < len(self._assertions):
                 self._anomalies.on_sample(node, task_sample.sample)
 
@@ -61,19 +63,33 @@ class AssertionEvaluator:
         """Return whether each observed proxy and each write audit is ready for the first fault."""
         self._waiting_since_ms = self._waiting_since_ms or now_ms
         statuses = [rates.baseline_status(now_ms, self._waiting_since_ms) for rates in self._request_rates.values()]
-        for audit in self._write_audits.values():
-            reason, timed_out = audit.not_ready_reason(now_ms)
-            if reason:
-                statuses.append(ExpectationStatus(False if timed_out else None, reason, is_measurable=False))
-        return statuses
+        return statuses + [audit.baseline_status(now_ms) for audit in self._write_audits.values()]
+
+    def job_statuses(
+        self, now_ms: int, since_ms: int, probe_statuses: Iterable[ExpectationStatus], limit_ms: int = MAX_INT64
+    ) -> list[ExpectationStatus]:
+        """Return for each audit that follows jobs whether they have been finishing since a time.
+
+        Args:
+            probe_statuses: What the probes say about the same recovery.
+            limit_ms: The time without a finished job that is a failure, if that is less than the time to recover.
+        """
+        has_other_signs = not all(status.holds for status in probe_statuses)
+        statuses = (
+            audit.recovery_status(now_ms, since_ms, has_other_signs=has_other_signs, limit_ms=limit_ms)
+            for audit in self._write_audits.values()
+        )
+        return [status for status in statuses if status is not None]
 
     def awaits_first_write(self, now_ms: int) -> bool:
         """Return whether any write audit still lacks a confirmed write."""
-        reasons = (audit.not_ready_reason(now_ms) for audit in self._write_audits.values())
-        return any(reason is not None for reason, _ in reasons)
+        return not all(audit.first_write_status(now_ms).holds for audit in self._write_audits.values())
 
     def last_job_done_ms(self) -> int | None:
-        """Return the latest time since which every audit has read back a write, or None if there is no audit."""
+        """Return the latest time after which some job of every audit is known to have finished.
+
+        The result is 0 if an audit has seen none, and None if there is no audit. It lags by up to about 7 s.
+        """
         return min((audit.last_done_ms for audit in self._write_audits.values()), default=None)
 
     def awaits_samples(self, now_ms: int, faults_ended_ms: int, nodes: Collection[str]) -> bool:
@@ -117,7 +133,7 @@ class AssertionEvaluator:
                 case AssertionKind.MAX_BREAKER_TRIP_SECONDS:
                     outcome = self._request_rates[index].evaluate_breaker(period, assertion.threshold)
                 case AssertionKind.AUDIT:
-                    outcome = AssertionFinding(*self._write_audits[index].evaluate(period.start_ms))
+                    outcome = AssertionFinding(*self._write_audits[index].evaluate(period.start_ms, period.end_ms))
                 case AssertionKind.MAX_UNEXPECTED_ANOMALIES:
                     outcome = self._anomalies.evaluate(assertion, period, nodes)
             results.append(StoredAssertionResult(assertion.name, str(assertion.kind), outcome.reason, outcome.passed))

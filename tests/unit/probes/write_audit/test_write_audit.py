@@ -140,7 +140,7 @@ async def audit_after_faults(orders: Orders, recovery_seconds: float) -> AsyncIt
 
 
 async def final_report(audit: recorder.WriteAuditRecorder) -> WriteAuditStatus:
-    await until(lambda: audit._is_finished)
+    await until(lambda: audit._round.is_finished)
     report = audit.take_report()
     assert report is not None
     return report

@@ -343,8 +343,26 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
     ),
     (
         assertions.JobsNotDone("orders", 7),
-        f"{UNVERIFIED_WRITES_TEXT}: 7 of these jobs are not done, and may still be waiting for the silent worker",
+        f"{UNVERIFIED_WRITES_TEXT}: 7 of these jobs are not done, and may still be waiting in a queue",
     ),
+    (assertions.JobsFinishAgain("orders"), "the jobs of 'orders' are being finished again"),
+    (observations.JobsNotFinishing("orders", 63, 90), "none of 63 accepted jobs was finished in 90 s"),
+    (
+        observations.JobsNeverSeen("orders", 45, 45, 404),
+        (
+            "'orders' has not read back any of 45 accepted jobs in 45 s: the audit's read URL answers 404, so either "
+            "it is wrong or no job gets done"
+        ),
+    ),
+    (
+        observations.JobsNeverSeen("orders", 45, 45, 200),
+        (
+            "'orders' has not read back any of 45 accepted jobs in 45 s: the audit's read URL answers 200 without the "
+            "job's name; the response must contain the name once the job is done"
+        ),
+    ),
+    (observations.TooFewJobsFinished("orders"), "too few jobs of 'orders' have finished since the fault"),
+    (observations.JobsRefused("orders"), "the jobs of 'orders' are no longer accepted"),
     (execution.StepFailed("one", "", "notRun", "skipped"), "the step 'one' not run: skipped"),
     (
         execution.StepFailed("one", "n2", "lost", "nodeFailed", may_have_happened=True),
