@@ -62,7 +62,7 @@ from raftchaos.verdicts.evaluation.samples import (
     TaskSample,
 )
 from raftchaos.verdicts.evaluation.traffic import TrafficProbe, sample_from_bucket
-from raftchaos.verdicts.evaluation.write_audit import read_timeout_seconds
+from raftchaos.verdicts.evaluation.write_audit import follows_jobs, read_timeout_seconds
 
 _MAX_BUFFERED_SAMPLES: Final = 20_000  # Beyond this, the oldest are dropped and never reach a new leader.
 _MAX_BUFFERED_ACTIVITY_BYTES: Final = 8 * 1024 * 1024  # The same for encoded records: ten minutes of the largest.
@@ -554,6 +554,7 @@ def _load_assignment(task: Task, index: int, sender_count: int) -> Assignment:
             read_timeout_seconds(task.orchestration),
             task.orchestration.recovery_timeout_seconds,
             task=task.id,
+            follows_jobs=follows_jobs(task.orchestration),
         )
     rate = load.parameters.requests_per_second / sender_count
     # The nodes are left out, because the load process starts a load anew if it changes in any way.
