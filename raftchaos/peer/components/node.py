@@ -295,7 +295,7 @@ def _build_health(
 def _connect_callbacks(core: PeerCore, data_plane: DataPlane, monitoring: Monitoring, runs: RunComponents) -> None:
     for listener in (
         ProxyLeaseListener(data_plane.proxy),
-        monitoring.load,
+        monitoring,
         data_plane.reaper,
         runs.agent,
         data_plane.toxics,
