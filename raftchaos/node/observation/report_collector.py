@@ -27,12 +27,11 @@ from raftchaos.verdicts.evaluation.task_monitor import SAMPLE_DELIVERY_SECONDS
 from raftchaos.verdicts.report.diagnosis import diagnose
 from raftchaos.verdicts.report.diagnosis_text import describe_diagnosis
 from raftchaos.verdicts.results.redaction import hide_hook_paths
-from raftchaos.verdicts.results.report import ReportedNode, TaskReport
+from raftchaos.verdicts.results.report import ReportedNode, ReportedProbe, TaskReport
 from raftchaos.verdicts.results.tasks import TaskView
 from raftchaos.verdicts.task_records.client_traffic import merge_clients, timeline_subject
+from raftchaos.verdicts.task_records.spans import MAX_LIVE_SECONDS, SpanGrid
 from raftchaos.verdicts.task_records.task_history import (
-    MAX_LIVE_SECONDS,
-    SpanGrid,
     TaskRecord,
     TaskWithRuns,
     merge_dependencies,
@@ -40,6 +39,7 @@ from raftchaos.verdicts.task_records.task_history import (
     merge_recorded_operations,
     merge_traffic,
 )
+from raftchaos.verdicts.task_records.watchers import merge_timeline, with_service_results
 from raftchaos.verdicts.wording.explanations import explain_verdict
 
 _NO_RECORD_REASON: Final = (
@@ -186,6 +186,13 @@ def _assemble_report(
     experiment = None if task_with_runs is None else hide_hook_paths(task_with_runs.task.orchestration)
     clients = merge_clients(experiment, [record.clients for record in records]) if experiment else ()
     traffic = merge_traffic(spans, records, task_with_runs, live=task.status not in FINAL_TASK_STATUSES)
+    probes: tuple[ReportedProbe, ...] = ()
+    timeline = None
+    if task_with_runs is not None:
+        probes = merge_probes(spans, task_with_runs, records)
+        watchers = [record.watchers for record in records]
+        timeline = merge_timeline(spans, task_with_runs.task, task_with_runs.runs, watchers, probes, clients)
+        probes = with_service_results(probes, timeline)
     evidence = TaskReport(
         task=task,
         summary=explain_verdict(task),
@@ -196,7 +203,8 @@ def _assemble_report(
         traffic=replace(traffic, subject=timeline_subject(experiment) if experiment else ""),
         clients=clients,
         dependencies=merge_dependencies((calls for record in records for calls in record.proxy_calls), clients),
-        probes=() if task_with_runs is None else merge_probes(spans, task_with_runs, records),
+        probes=probes,
+        timeline=timeline,
         operations=merge_recorded_operations(operation for record in records for operation in record.operations),
         anomalies=None,
         nodes=tuple(

@@ -44,10 +44,8 @@ from raftchaos.verdicts.task_records.client_traffic import (
     TrafficSelector,
     observed_selector,
 )
+from raftchaos.verdicts.task_records.spans import BASELINE_SECONDS, MAX_LIVE_SECONDS, MAX_RECORDED_SECONDS
 from raftchaos.verdicts.task_records.task_history import (
-    BASELINE_SECONDS,
-    MAX_LIVE_SECONDS,
-    MAX_RECORDED_SECONDS,
     RecordedOperation,
     TaskOperations,
     TaskRecord,
@@ -324,6 +322,7 @@ class ReportStore:
             observations.traffic_seconds,
             max_seconds,
             observations.listen_addresses,
+            observations.state.redirects_of(observations.task),
         )
         return replace(summary, operations=observations.operations, proxy_calls=observations.proxy_calls)
 

@@ -104,7 +104,8 @@ def with_watcher_nodes(
     Args:
         counts: The result of `count_instances` on each node that has answered.
     """
-    tested_nodes = {node for probe in experiment.tested_probes for node in _certain_nodes(probe, experiment, nodes)}
+    choices = [_choice_of(probe, experiment, nodes) for probe in experiment.tested_probes]
+    tested_nodes = {node for choice in choices if choice.count >= len(choice.candidates) for node in choice.candidates}
     candidates: dict[str, dict[str, int]] = {}
     for index, watcher in enumerate(experiment.watchers):
         candidates[watcher.name] = {}
@@ -115,8 +116,9 @@ def with_watcher_nodes(
     chosen = _share_instances(candidates)
     placed = {}
     for index, watcher in enumerate(experiment.watchers):
-        if names := tuple(sorted(chosen[watcher.name])):
-            shared_nodes = tuple(node for node in names if counts[node][index].beside_tested)
+        names = tuple(sorted(chosen[watcher.name]))
+        shared_nodes = tuple(node for node in names if counts[node][index].beside_tested)
+        if shared_nodes or (names and not any(choice.may_take_all(names) for choice in choices)):
             placed[watcher.name] = replace(
                 watcher,
                 source_nodes=TargetRule(names),
@@ -142,18 +144,30 @@ def _share_instances(candidates: Mapping[str, Mapping[str, int]]) -> dict[str, l
     return chosen
 
 
-def _certain_nodes(probe: ResolvedProbe, experiment: ResolvedOrchestration, nodes: Mapping[str, Node]) -> Sequence[str]:
-    """Return the nodes that will run a probe, or none if they are chosen when the task is admitted."""
-    if isinstance(probe.source_nodes, TargetRule):
-        return [name for name, node in nodes.items() if matches(node, probe.source_nodes)]
+class _Choice(NamedTuple):
+    """The nodes of a tested probe: `count` of the `candidates`, which are chosen when the task is admitted."""
+
+    candidates: frozenset[str]
+    count: int
+
+    def may_take_all(self, names: Sequence[str]) -> bool:
+        return len(names) <= self.count and self.candidates.issuperset(names)
+
+
+def _choice_of(probe: ResolvedProbe, experiment: ResolvedOrchestration, nodes: Mapping[str, Node]) -> _Choice:
     if probe.source_nodes is SourcePolicy.ONE:
-        return probe.preferred_nodes if len(probe.preferred_nodes) == 1 else ()
-    if experiment.targets_pods:
-        return [pod.node for step in experiment.steps for pod in step.pods]
-    candidates = experiment.targets.names if experiment.service_nodes is None else experiment.service_nodes
-    count = selection_size(experiment.targets, len(candidates))
-    takes_all = count is None or count >= len(candidates) or experiment.mode is CoordinationMode.PEER_TO_PEER
-    return candidates if takes_all else ()
+        return _Choice(frozenset(probe.preferred_nodes), 1)
+    rule = probe.source_nodes if isinstance(probe.source_nodes, TargetRule) else experiment.targets
+    candidates = frozenset(name for name, node in nodes.items() if matches(node, rule))
+    count = None
+    if probe.source_nodes is SourcePolicy.TARGETS and experiment.targets_pods:
+        candidates = frozenset(pod.node for step in experiment.steps for pod in step.pods)
+    elif probe.source_nodes is SourcePolicy.TARGETS:
+        if experiment.service_nodes is not None:
+            candidates = frozenset(experiment.service_nodes)
+        if experiment.mode is not CoordinationMode.PEER_TO_PEER:
+            count = selection_size(rule, len(candidates))
+    return _Choice(candidates, count or len(candidates))
 
 
 def _can_observe() -> bool:

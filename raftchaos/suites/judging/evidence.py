@@ -24,8 +24,9 @@ from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.suites.judging.compact import shown_figures
 from raftchaos.verdicts.evaluation.active_intervals import merge_intervals
 from raftchaos.verdicts.evaluation.recovery import CONFIRMATION_SECONDS
-from raftchaos.verdicts.results.report import ProbeState, ReportedProbe, TaskReport
+from raftchaos.verdicts.results.report import ReportedProbe, TaskReport
 from raftchaos.verdicts.results.tasks import ObservedService
+from raftchaos.verdicts.results.timeline import ProbeState
 
 _LOG_DELAY_SECONDS: Final = 1
 """The time by which a fault that ran in full may look shorter in the log."""

@@ -16,9 +16,11 @@ from raftchaos.experiments.reasons.steady_state import (
     RecoveredLate,
 )
 from raftchaos.experiments.resolved import AssertionKind
+from raftchaos.probes.catalog import service
 from raftchaos.probes.spec.resolved import ProbePhase
-from raftchaos.verdicts.results.report import ProbeState, TaskReport
+from raftchaos.verdicts.results.report import TaskReport
 from raftchaos.verdicts.results.tasks import ReasonView
+from raftchaos.verdicts.results.timeline import ProbeState
 
 _RECOVERY_REASONS: Final = (NotRecovered, RecoveredLate, NotRecoveredFromRedirect)
 
@@ -111,7 +113,9 @@ def _probes_failing_after(report: TaskReport, deadline_ms: int) -> tuple[str, ..
     return tuple(
         probe.name
         for probe in report.probes
-        if probe.name in judged_names and ProbeState.BAD in probe.states[first_interval:]
+        if probe.name in judged_names
+        and ProbeState.BAD in probe.states[first_interval:]
+        and probe.type != service.PROBE.type  # One bad second does not fail a service.
     )
 
 

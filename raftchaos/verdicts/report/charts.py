@@ -24,8 +24,9 @@ from raftchaos.reports.html import STYLE
 from raftchaos.reports.markup import Markup, join, tag
 from raftchaos.reports.text import format_duration
 from raftchaos.verdicts.report.text import UNKNOWN_TIME, all_runs
-from raftchaos.verdicts.results.report import ProbeState, TaskReport
+from raftchaos.verdicts.results.report import TaskReport
 from raftchaos.verdicts.results.tasks import RunView
+from raftchaos.verdicts.results.timeline import ProbeState
 
 _CHART_HEIGHT_PX: Final = 100
 _LANE_HEIGHT_PX: Final = 16
@@ -46,6 +47,7 @@ _PROBE_STATE_LABELS: Final = {
     ProbeState.OK: "as expected",
     ProbeState.BAD: "failing",
     ProbeState.UNKNOWN: "no result",
+    ProbeState.QUIET: "running, without readable requests",
 }
 """The label for each state of a probe."""
 
@@ -155,7 +157,10 @@ def _legend(report: TaskReport) -> Markup:
     if report.faults_ended_ms:
         parts.append("Faults were active in the shaded time.")
     if report.probes:
+        has_quiet_probe = any(ProbeState.QUIET in probe.states for probe in report.probes)
         for state, label in _PROBE_STATE_LABELS.items():
+            if state is ProbeState.QUIET and not has_quiet_probe:
+                continue
             parts += [" Probes were " if state == ProbeState.OK else ", ", tag("span", label, class_=f"key {state}")]
     return tag("p", *parts, class_="hint")
 

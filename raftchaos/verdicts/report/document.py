@@ -177,13 +177,13 @@ def _steady_state_section(report: TaskReport) -> Section:
         [
             probe.name,
             probe.type,
-            # The counts are all checks, the failed checks, and the attempts in which the probe could not run.
+            # The counts are all checks or requests, the failed ones, and the attempts in which the probe could not run.
             *map(format_count, (probe.total, probe.failed, probe.not_run)),
             _first_failure(probe),
         ]
         for probe in report.probes
     ]
-    headers = ["Probe", "Type", "Checks", "Failed", "Could not run", "First failure"]
+    headers = ["Probe", "Type", "Checks or requests", "Failed", "Could not run", "First failure"]
     return Section("The steady state", [Table(headers, rows)])
 
 

@@ -19,6 +19,7 @@ from raftchaos.measurements.operation_view import OperationView
 from raftchaos.measurements.probe_failures import ProbeFailure
 from raftchaos.verdicts.results.diagnosis import ReportedDiagnosis
 from raftchaos.verdicts.results.tasks import TaskView
+from raftchaos.verdicts.results.timeline import ProbeState, Timeline
 
 TaskPeriod = Literal["before", "faults", "after"]
 """A phase of a task: before the first fault, while a fault was active, or after the last fault."""
@@ -31,16 +32,6 @@ SERVER_ERROR_CLASS: Final = "5xx"
 
 TrafficPeriod = Literal[TaskPeriod, "now"]
 """A phase of a task, or the last seconds of a running task."""
-
-
-class ProbeState(StrEnum):
-    """The result of a probe during one interval."""
-
-    OK = "ok"
-    BAD = "bad"
-    """At least one check failed. For a traffic probe, more requests failed or were too slow than it allows."""
-    UNKNOWN = "unknown"
-    """The probe could not be run."""
 
 
 class ReportedFailure(ApiObject, frozen=True):
@@ -59,11 +50,12 @@ class ReportedProbe(ApiObject, frozen=True):
     name: str
     type: str
     total: int
-    """The number of checks. For a traffic probe, the number of requests."""
+    """The number of checks. For a `traffic` or `service` probe, the number of requests."""
     failed: int
     """The number of failed checks.
 
     A traffic probe counts, for each of its expectations, the requests that violated it. This is the highest such count.
+    A `service` probe counts the failed and the late requests.
     """
     not_run: int
     """The number of times that the probe could not be run."""
@@ -216,7 +208,7 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     experiment: ResolvedOrchestration | None
     """The experiment with its seed and all defaults filled in, or null if it is no longer stored."""
     start_ms: int
-    """The start of the time series in `traffic` and `probes`. It is one minute before the first fault."""
+    """The start of the time series in `traffic`, `probes` and `timeline`: a minute before the first fault."""
     interval_ms: int
     """The length of each interval of the time series, in milliseconds."""
     faults_ended_ms: int
@@ -241,6 +233,8 @@ class TaskReport(ApiResponse, frozen=True, kw_only=True):
     """The calls through each of the other proxies."""
     diagnoses: tuple[ReportedDiagnosis, ...] = ()
     """Why the service failed, and what to change. It is empty unless the verdict is `failed`."""
+    timeline: Timeline | None = None
+    """What each watcher saw in each interval. It is absent if no node has a record of the task."""
     cell: MatrixCell | None = None
     """The result in the result matrix. It is absent while the task runs, and if its experiment tests no cell."""
     moved_metrics: MovedMetrics | None = None

@@ -2,4 +2,5 @@
 
 - `task_history` defines a node's record of a task, and merges the records of several nodes.
 - `client_traffic` adds up the traffic of the service's clients for that record.
+- `watchers` adds what each watcher saw in each of the `spans`, which becomes the report's timeline.
 """

@@ -13,7 +13,7 @@ such as a pause, belongs to none.
 
 from bisect import bisect_right
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import groupby
 from operator import itemgetter
 from typing import Final, NamedTuple, Self
@@ -34,7 +34,7 @@ from raftchaos.measurements.traffic_bucket import ALL_ENDPOINTS, decode_failures
 from raftchaos.probes.catalog.base import SampleKind
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.verdicts.evaluation.active_intervals import Interval
-from raftchaos.verdicts.evaluation.baseline.statuses import StatusBaseline
+from raftchaos.verdicts.evaluation.baseline.statuses import StatusBaseline, StatusChange
 from raftchaos.verdicts.evaluation.samples import ProbeSample
 from raftchaos.verdicts.evaluation.traffic import TrafficProbe
 from raftchaos.verdicts.evaluation.windows import active_intervals_of
@@ -325,17 +325,33 @@ def _total_observed(
 ) -> _TotalsByPeriod:
     """Add up observed traffic. The counts come from the probe's samples, and follow the rules of the verdict."""
     totals = _total_seconds((second._replace(requests=0, failed=0) for second in seconds), faults)
+    for second in observed_seconds(samples, faults):
+        total = totals[faults.classify(second.begin_ms, second.begin_ms + 999)]
+        total.requests += second.requests
+        total.failed += second.failed
+        total.failed_by_status_class[SERVER_ERROR_CLASS] += second.sample.failed
+        total.failed_by_status_class[second.change.status_class] += second.change.certain
+    return totals
+
+
+class ObservedSecond(NamedTuple):
+    """One second of the traffic that a probe observes, counted by the rules of the verdict."""
+
+    begin_ms: int
+    requests: int
+    failed: int
+    sample: ProbeSample
+    change: StatusChange
+
+
+def observed_seconds(samples: Iterable[ProbeSample], faults: FaultTimes) -> Iterator[ObservedSecond]:
+    """Yield the second of each sample of a traffic probe."""
     status_baseline = StatusBaseline()
     for sample in samples:
         begin_ms = sample.at_ms - TRAFFIC_SAMPLE_DELAY_MS
-        total = totals[faults.classify(begin_ms, begin_ms + 999)]
         requests, bad = max(sample.counts)
-        total.requests += requests
         change = status_baseline.observe(begin_ms + 1000, sample, faults.start_ms)
-        total.failed += min(requests, bad + change.certain)
-        total.failed_by_status_class[SERVER_ERROR_CLASS] += sample.failed
-        total.failed_by_status_class[change.status_class] += change.certain
-    return totals
+        yield ObservedSecond(begin_ms, requests, min(requests, bad + change.certain), sample, change)
 
 
 def _proxy_in_front(sender: ResolvedProbe | ResolvedLoad, listen_addresses: Mapping[str, str]) -> str | None:

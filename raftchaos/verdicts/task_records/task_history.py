@@ -3,17 +3,14 @@
 A request is bad if it counts against an expectation. Times are in milliseconds since the Unix epoch, on the leader's
 clock.
 
-A record divides the task's time into *spans* of equal length. The spans depend only on the task, so they are the same
-on all nodes, and records can be added up span by span.
-
-A record also totals the operations (such as database commands and queries) that passed through the node's proxies in
-each of three periods: before, during and after the faults. It has such totals for each proxy and each client too; see
-`raftchaos.verdicts.task_records.client_traffic`.
+A record has the results of each span. It also totals the operations (such as database commands and queries) that passed
+through the node's proxies in each of three periods: before, during and after the faults. It has such totals for each
+proxy and each client too; see `raftchaos.verdicts.task_records.client_traffic`.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import groupby
-from typing import Final, Self
+from typing import Final
 
 import msgspec
 from msgspec.structs import replace
@@ -37,7 +34,6 @@ from raftchaos.verdicts.results.redaction import redact_experiment
 from raftchaos.verdicts.results.report import (
     TASK_PERIODS,
     PeriodTotals,
-    ProbeState,
     ReportedClient,
     ReportedDependency,
     ReportedFailure,
@@ -47,6 +43,7 @@ from raftchaos.verdicts.results.report import (
     TrafficPeriod,
     TrafficPhase,
 )
+from raftchaos.verdicts.results.timeline import ProbeState
 from raftchaos.verdicts.task_records.client_traffic import (
     TRAFFIC_SAMPLE_DELAY_MS,
     FaultTimes,
@@ -58,20 +55,11 @@ from raftchaos.verdicts.task_records.client_traffic import (
     timeline_totals,
     timeline_traffic,
 )
+from raftchaos.verdicts.task_records.spans import MAX_RECORDED_SECONDS, SpanGrid
+from raftchaos.verdicts.task_records.watchers import RecordedWatcher, record_watchers
 
-BASELINE_SECONDS: Final = 60
-"""The length of the recorded period before the first fault."""
-MAX_RECORDED_SECONDS: Final = 6 * 3600
-"""The longest duration that a record covers. For a longer task, only the most recent part is recorded."""
-MAX_LIVE_SECONDS: Final = 900
-"""The longest duration that the live report of a running task covers.
-
-It is shorter than `MAX_RECORDED_SECONDS`, because live reports are rebuilt often.
-"""
 _RECENT_SPANS: Final = 5
 """The number of most recent spans that make up the period "now" in a live report. A span is usually one second."""
-_MAX_SPANS: Final = 600
-"""The largest number of spans in a record, which is as many as a chart can show."""
 _MAX_FAILURES: Final = 20
 """The largest number of failures that a node records for each probe."""
 _Counts = tuple[tuple[Count, Count], ...]
@@ -196,41 +184,6 @@ def _merge_dependency(proxy: str, parts: Sequence[RecordedOperation]) -> Reporte
     return ReportedDependency(proxy, unit, periods)
 
 
-class SpanGrid(Record, frozen=True, array_like=True):
-    """A sequence of consecutive spans of equal length."""
-
-    start_ms: Count
-    interval_ms: Count
-    """The length of each span."""
-    count: Count
-
-    @classmethod
-    def for_task(cls, task: Task, ended_ms: int, max_seconds: int = MAX_RECORDED_SECONDS) -> Self:
-        """Return the spans of a task, covering at most its last `max_seconds`.
-
-        The spans normally begin `BASELINE_SECONDS` before the task. If the task has a load, they begin when the task is
-        accepted, because the load sends nothing earlier.
-        """
-        accepted_ms = task.approved_ms or task.submitted_ms
-        if task.orchestration.load:
-            first_ms = accepted_ms
-        else:
-            first_ms = (task.started_ms or accepted_ms) - 1000 * BASELINE_SECONDS
-        start_second = max(first_ms // 1000, ended_ms // 1000 - max_seconds)
-        seconds = max(ended_ms // 1000 + 1 - start_second, 1)
-        step_seconds = _divide_rounding_up(seconds, _MAX_SPANS)
-        return cls(start_second * 1000, step_seconds * 1000, _divide_rounding_up(seconds, step_seconds))
-
-    def index_of(self, at_ms: int) -> int | None:
-        """Return the index of the span that contains this time, or None if there is none."""
-        index = (at_ms - self.start_ms) // self.interval_ms
-        return index if 0 <= index < self.count else None
-
-
-def _divide_rounding_up(dividend: int, divisor: int) -> int:
-    return (dividend + divisor - 1) // divisor
-
-
 class RecordedTraffic(Record, frozen=True, array_like=True):
     """The traffic in one span."""
 
@@ -286,6 +239,7 @@ class TaskRecord(Record, frozen=True):
     proxy_calls: tuple[RecordedOperation, ...] = ()
     """The totals of each proxy. The name of each entry is a `CallUnit`."""
     clients: tuple[RecordedClient, ...] = ()
+    watchers: tuple[RecordedWatcher, ...] = ()
 
 
 def build_record(
@@ -297,10 +251,12 @@ def build_record(
     seconds: TrafficBySelector,
     max_seconds: int = MAX_RECORDED_SECONDS,
     listen_addresses: Mapping[str, str] | None = None,
+    redirects: Sequence[Run] = (),
 ) -> TaskRecord:
     """Summarize a node's observations of a task. Secrets are redacted, because any API user may read the record.
 
-    `listen_addresses` holds the `HOST:PORT` of each of the node's proxies, by name.
+    `listen_addresses` holds the `HOST:PORT` of each of the node's proxies, by name. `redirects` are the runs of the
+    task's redirects.
     """
     task = task_with_runs.task
     spans = SpanGrid.for_task(task, ended_ms, max_seconds)
@@ -322,6 +278,7 @@ def build_record(
         ),
         task_with_runs=None,
         clients=record_clients(experiment, faults, samples_by_probe, seconds, listen_addresses or {}),
+        watchers=record_watchers(node, spans, task, (*task_with_runs.runs, *redirects), task_samples, seconds),
     )
     redacted_task = replace(task_without_secrets(task), orchestration=redact_experiment(experiment))
     concealed = concealer_of_task(task, (node, version)).conceal(observations)

@@ -249,11 +249,15 @@ function Impact({ task: { breach, unconfirmedFaults = [] }, report: { traffic, p
   );
 }
 
-const latestState = (probe) => probe.states.findLast((state) => state) ?? "unknown";
+/** A second without a request says nothing new, so the last one with a result counts. */
+const latestState = ({ states }) =>
+  states.findLast((state) => state && state !== "quiet") ?? (states.includes("quiet") ? "quiet" : "unknown");
 const describeProbeTotals = ({ type, total: requestCount, failed: failedCount }) =>
   requestCount
-    ? `${formatCount(requestCount, type === "traffic" ? "request" : "check")}, ${failedCount ? formatNumber(failedCount) : "none"} failed`
-    : "nothing is known";
+    ? `${formatCount(requestCount, ["traffic", "service"].includes(type) ? "request" : "check")}, ${failedCount ? formatNumber(failedCount) : "none"} failed`
+    : type === "service"
+      ? "no readable request"
+      : "nothing is known";
 
 const Probes = ({ probes, ended }) => (
   <Card title="The steady state">

@@ -103,7 +103,7 @@ export function Timeline({ task, report }) {
                 from={startMs + from * intervalMs}
                 to={startMs + to * intervalMs}
                 tone={`probe ${state}`}
-                title={`${probe.name}: ${state}`}
+                title={`${probe.name}: ${state === "quiet" ? "running, without readable requests" : state}`}
               />
             ))}
             <Bar {...track} from={knownMs} to={endMs} tone="waiting" title="not known yet" />

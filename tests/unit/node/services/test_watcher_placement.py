@@ -126,6 +126,12 @@ def test_the_other_instances_depend_on_the_target(target: str, expected: dict[st
     assert watched(place(written, services), target, services) == expected
 
 
+def test_a_watcher_is_dropped_if_the_only_node_that_can_run_it_may_become_the_target() -> None:
+    written = experiment(probe("pool"), probe("pool", "otherInstances"), service_nodes=("a", "b"))
+    assert not place(written, {"a": [container("pool", 1)]}).watchers
+    assert place(replace(written, service_nodes=("b",)), {"a": [container("pool", 1)]}).watchers
+
+
 def test_the_other_instances_avoid_the_node_that_a_probe_has_chosen() -> None:
     services = {"a": [container("pool", 1)], "b": [container("pool", 2)]}
     tested = probe("pool", source_nodes=SourcePolicy.ONE, preferred_nodes=("a", "b"))

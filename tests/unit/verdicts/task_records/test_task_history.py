@@ -11,12 +11,11 @@ from raftchaos.probes.results.service_activity import ServiceActivity
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.verdicts.evaluation.samples import ProbeSample, ProbeSource, TaskSample
-from raftchaos.verdicts.results.report import ProbeState, ReportedTraffic
+from raftchaos.verdicts.results.report import ReportedTraffic
+from raftchaos.verdicts.results.timeline import ProbeState
 from raftchaos.verdicts.task_records.client_traffic import TrafficSecond, TrafficSelector, merge_clients
+from raftchaos.verdicts.task_records.spans import BASELINE_SECONDS, MAX_RECORDED_SECONDS, SpanGrid
 from raftchaos.verdicts.task_records.task_history import (
-    BASELINE_SECONDS,
-    MAX_RECORDED_SECONDS,
-    SpanGrid,
     TaskWithRuns,
     build_record,
     merge_traffic,
