@@ -122,6 +122,7 @@ def test_a_changed_shape_is_a_failure(before: HttpResponse, during: HttpResponse
 DISGUISED_ERRORS = {
     "title": (html("Shop"), html("Database Error")),
     "heading": (html("Shop", "<h1>Cart</h1>"), html("Shop", '<h1 class="big">Something went wrong</h1>')),
+    "heading without a media type": (page("<h1>Tea</h1>", ""), page("<h1>Error</h1>", "")),
     "login page": (html("Shop"), html("Shop", PASSWORD_FIELD)),
     "error page with the usual login box": (html("Shop", PASSWORD_FIELD), html("Error", PASSWORD_FIELD)),
     "text": (page("17 orders"), page("ERROR: could not connect")),
@@ -264,6 +265,22 @@ def test_a_shape_holds_no_secrets() -> None:
         events(WORD, "data: hunter"),
     ]
     assert b"hunter" not in pack([shape_of(response) for response in responses])
+
+
+def test_a_good_body_is_measured_unless_the_user_says_what_it_holds() -> None:
+    checker = ResponseChecker()
+
+    def size_of(response: HttpResponse, expected: ResponseExpected = NO_EXPECTATION) -> int | None:
+        checker.check(expected, response, method="POST")
+        return checker.take_body_size()
+
+    assert size_of(data([1, 2])) == 6
+    assert checker.take_body_size() is None
+    assert size_of(redirect("/orders")) is None
+    assert size_of(data([1, 2]), ResponseExpected(body=BodyExpected(matches="1"))) is None
+    checker.baseline = (shape_of(data([1, 2])),)
+    assert size_of(data([])) == 2
+    assert size_of(data({"error": "no database"})) is None
 
 
 def test_a_shape_stays_small() -> None:
