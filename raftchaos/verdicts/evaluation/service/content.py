@@ -2,13 +2,14 @@
 
 A response is *shrunken* if it is far smaller than any earlier one of its route, as an empty list or an error text is.
 It takes a leap to get there, which must be longer than the whole range of the route's sizes so far. That clears a
-search, a list that is sometimes empty, and a queue that drains. The first leap must also happen under a fault.
+search, a list that is sometimes empty, and a queue that drains. The first leap must also happen under a fault, and be
+followed by more shrunken responses there than chance explains.
 
 Shrunken responses under a fault may be a sensible fallback, so they only rule out that the service has survived. If
 they go on after the fault, even as a small share, the service has not recovered.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from itertools import dropwhile
 from typing import Final, NamedTuple
 
@@ -18,15 +19,24 @@ from raftchaos.cluster.state.damage import MAX_ROUTE_LENGTH, FailingRoute, route
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.probes.results.service_activity import OTHER_ROUTES
-from raftchaos.verdicts.evaluation.service.records import SECOND_MS, Body, Evidence, FaultPeriod, Recovery, Second
+from raftchaos.verdicts.evaluation.service.answers import Baselines
+from raftchaos.verdicts.evaluation.service.records import (
+    RECENT_MS,
+    SECOND_MS,
+    Body,
+    Evidence,
+    Expectations,
+    FaultPeriod,
+    Recovery,
+    Second,
+)
 
 _MIN_LEAP_CLASSES: Final = 24
 """This many size classes make a body about a quarter as large."""
 _AFTERMATH_MS: Final = 3000
 """For how long after a fault the responses to the requests that met it may still arrive."""
 _CLEAN_RESPONSES: Final = 100
-_CLEAN_MS: Final = 30_000
-"""A loss is over after this long without a shrunken response, or after `_CLEAN_RESPONSES` normal ones in a row."""
+"""A loss is over after this many normal responses in a row, or after `RECENT_MS` without a shrunken one."""
 _UNLIKELY: Final = 0.05
 """The p-value that keeps a service from being called survived or recovered."""
 _PROVEN: Final = 0.001
@@ -55,25 +65,19 @@ class Loss(NamedTuple):
 
 
 def find_losses(
-    seconds: Sequence[Second],
-    faults: Sequence[FaultPeriod],
-    checks: Mapping[str, Sequence[Body]],
-    waiting_routes: Collection[str] = (),
-    read_back_prefixes: tuple[str, ...] = (),
+    seconds: Sequence[Second], faults: Sequence[FaultPeriod], usual: Baselines, expectations: Expectations
 ) -> list[Loss]:
-    """Return the routes that have lost their content under a fault, and then such checks.
+    """Return the routes that have lost their content under one of the faults, and then such checks.
 
-    Args:
-        seconds: The records of the service.
-        faults: The periods of the faults, of which there is at least one.
-        checks: The responses to each `http` probe, in order. They show what the records cannot, as under TLS.
-        waiting_routes: The long polls, which rightly end without content while there are no events.
-        read_back_prefixes: The beginnings of the routes with which audits ask for jobs that may not be done yet.
+    The checks show what the records cannot, as under TLS. Two kinds of route rightly have no content at times: a long
+    poll without events, and an audit's question for a job that is not done yet.
     """
+    exempt = {OTHER_ROUTES, *(name for name, route in usual.items() if route.may_wait)}
     routes: dict[str, list[Body]] = {}
     for name, body in _bodies(seconds):
-        if not (name == OTHER_ROUTES or name in waiting_routes or name.startswith(read_back_prefixes)):
+        if name not in exempt and not name.startswith(expectations.read_back_prefixes):
             routes.setdefault(name, []).append(body)
+    checks = expectations.check_bodies
     losses = [_find_loss(name, bodies, faults, is_check=False) for name, bodies in routes.items()]
     losses += [_find_loss(name, bodies, faults, is_check=True) for name, bodies in checks.items()]
     return [loss for loss in losses if loss is not None]
@@ -106,7 +110,10 @@ def _find_leap(before: Sequence[Body], later: Sequence[Body]) -> tuple[int, int]
     """Return the index of the first shrunken body in `later` and the largest size class that is shrunken, or None."""
     smallest = min(body.size_class for body in before)
     largest = max(body.size_class for body in before)
+    smallest_at_first = min(body.size_class for body in before[: len(before) // 2 + 1])
     for index, body in enumerate(later):
+        if smallest_at_first - smallest > _MIN_LEAP_CLASSES // 3:
+            return None  # The route is draining step by step, and its last step will look like a leap.
         max_class = smallest - max(_MIN_LEAP_CLASSES, largest - smallest)
         if body.size_class <= max_class:
             return index, max_class
@@ -177,23 +184,26 @@ def _find_end(loss: Loss, since_ms: int, now_ms: int, needed_streak: int) -> int
     last_ms = max(since_ms, loss.bodies[0].at_ms)
     streak = 0
     for body in dropwhile(lambda body: body.at_ms <= since_ms, loss.bodies):
-        if streak >= needed_streak or body.at_ms - last_ms > _CLEAN_MS:
+        if streak >= needed_streak or body.at_ms - last_ms > RECENT_MS:
             return last_ms
         if body.size_class <= loss.max_class:
             last_ms = body.at_ms
             streak = 0
         else:
             streak += body.responses
-    return last_ms if streak >= needed_streak or now_ms - last_ms > _CLEAN_MS else None
+    return last_ms if streak >= needed_streak or now_ms - last_ms > RECENT_MS else None
 
 
 def _judge_remainder(loss: Loss, after_ms: int) -> Recovery:
     """Judge the later half of the time to recover. The earlier half may hold the tail of the outage itself."""
     shrunken, total = loss.count(after_ms)
-    last_ms = max(body.at_ms for body in loss.bodies if body.size_class <= loss.max_class)
-    _, streak = loss.count(last_ms)
+    small_bodies = [body for body in loss.bodies if body.size_class <= loss.max_class]
+    _, streak = loss.count(small_bodies[-1].at_ms)
     if not shrunken or (1 - shrunken / total) ** streak < _UNLIKELY:
         return Recovery()  # It has ended just in time.
+    earlier_classes = [body.size_class for body in small_bodies if body.at_ms <= after_ms]
+    if small_bodies[-1].size_class > max(earlier_classes, default=loss.max_class):
+        return Recovery()  # It is filling again, as a list of recent events does after a restart.
     p_value = loss.p_value(shrunken, total)
     if p_value >= _PROVEN:
         return Recovery(Evidence(ServiceCause.TOO_FEW_REQUESTS, loss.name) if p_value < _UNLIKELY else None)

@@ -10,7 +10,7 @@ from raftchaos.experiments.reasons.service import (
     ServiceFinding,
     Suspect,
 )
-from raftchaos.verdicts.evaluation.service import answers, processes, suspicions, unread_clients, work
+from raftchaos.verdicts.evaluation.service import answers, content, processes, suspicions, unread_clients, work
 from raftchaos.verdicts.evaluation.service.baseline import (
     Baseline,
 )
@@ -154,7 +154,9 @@ def _find_harm(
 ) -> Evidence | None:
     """Return the worst that has happened to a service short of a failure, or None."""
     exit_ = processes.find_exit(before_restart(exposed, steps), baseline.processes)
-    return exit_ or avoidance or answers.find_bad_answers(exposed, baseline.routes)
+    return (
+        exit_ or avoidance or answers.find_bad_answers(exposed, baseline.routes) or content.find_harm(baseline.losses)
+    )
 
 
 def judge_unread_clients(

@@ -33,7 +33,7 @@ from raftchaos.experiments.reasons.service import (
     Suspect,
     WatcherFinding,
 )
-from raftchaos.verdicts.evaluation.service import answers, exposure, processes, recovery, suspects, work
+from raftchaos.verdicts.evaluation.service import answers, content, exposure, leaks, processes, recovery, suspects, work
 from raftchaos.verdicts.evaluation.service.baseline import (
     Baseline,
     connects_for_each_call,
@@ -56,12 +56,14 @@ _RESULTS: Final = {
     ServiceCause.WORK_RESUMED: ServiceResult.RESUMED,
     ServiceCause.ANSWERS_FAILED: ServiceResult.DEGRADED,
     ServiceCause.ANSWERS_LATE: ServiceResult.DEGRADED,
+    ServiceCause.CONTENT_LOST: ServiceResult.DEGRADED,
     ServiceCause.REQUESTS_HUNG: ServiceResult.DEGRADED,
     ServiceCause.UNRELATED_ROUTE_SUFFERED: ServiceResult.DEGRADED,
     ServiceCause.DEPENDENCY_AVOIDED: ServiceResult.DEGRADED,
     ServiceCause.RESTARTED: ServiceResult.DEGRADED,
     ServiceCause.CRASHED: ServiceResult.DEGRADED,
     ServiceCause.RECOVERED_LATE: ServiceResult.DEGRADED,
+    **dict.fromkeys(leaks.CAUSES, ServiceResult.DEGRADED),
     **dict.fromkeys(recovery.PROOFS_OF_NO_RECOVERY, ServiceResult.NOT_RECOVERED),
 }
 """All other causes leave the result unknown."""
@@ -112,6 +114,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     if not faults:
         return _judge_baseline(seconds, baseline, expectations)
 
+    baseline = baseline._replace(losses=content.find_losses(seconds, faults, baseline.routes, expectations))
     steps = [fault for fault in faults if fault.kind is not PeriodKind.SWITCH]
     disturbed = exposure.before_restart(between(seconds, faults[0].onset_ms - SECOND_MS), steps)
     restarts = processes.count_restarts(disturbed)
@@ -155,6 +158,9 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
         failure_evidence = switch_crash
     elif objection is not None:
         finding = objection
+    elif leak := leaks.find_leak(seconds, steps, expectations):
+        finding = to_finding(leak, None, is_failure=leak.cause in leaks.CAUSES)
+        objection = None if finding.is_failure else finding
     else:
         finding = to_finding(*exposure.describe(seconds, exposed, steps, baseline, expectations))
     failed_at_ms = 0 if failure_evidence is None else failure_evidence.at_ms
@@ -170,7 +176,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
         failure=failure,
         failed_at_ms=failed_at_ms,
         damage=recovered.damage,
-        requests=requests,
+        requests=content.with_shrunken(requests, baseline.losses),
         suspect=suspect,
         longest_wait_ms=answers.longest_wait_ms(exposed, baseline.routes),
         connects_for_each_call=connects_for_each_call(baseline.seconds),

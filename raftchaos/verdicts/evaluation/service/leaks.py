@@ -26,6 +26,7 @@ from raftchaos.verdicts.evaluation.service.records import (
     between,
 )
 
+CAUSES: Final = (ServiceCause.LEAKED_CONNECTIONS, ServiceCause.LEAKED_THREADS, ServiceCause.LEAKED_DESCRIPTORS)
 _LEVEL_SECONDS: Final = 3
 """A level is the lowest count in this many records, which leaves out what single requests hold."""
 _POOL_GROWTH: Final = 6

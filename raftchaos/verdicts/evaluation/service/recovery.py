@@ -8,7 +8,7 @@ from raftchaos.cluster.state.damage import StoppedWork
 from raftchaos.experiments.reasons.service import (
     ServiceCause,
 )
-from raftchaos.verdicts.evaluation.service import answers, processes, suspicions, work
+from raftchaos.verdicts.evaluation.service import answers, content, processes, suspicions, work
 from raftchaos.verdicts.evaluation.service.baseline import (
     Baseline,
 )
@@ -37,6 +37,7 @@ PROOFS_OF_NO_RECOVERY: Final = (
     ServiceCause.KEPT_READ_ONLY_CONNECTIONS,
     ServiceCause.NOT_RECONNECTED,
     ServiceCause.STILL_FAILING,
+    ServiceCause.CONTENT_STILL_LOST,
     ServiceCause.WORK_STOPPED,
 )
 """The most specific cause comes first."""
@@ -85,6 +86,7 @@ def judge_recovery(
             seconds, baseline.processes, fault.onset_ms - SECOND_MS, was_restarted=fault.restarts_service
         ),
         answers_part,
+        content.judge_recovery(baseline.losses, since_ms, now_ms, is_interim=is_interim, is_time_over=is_time_over),
         work.judge_recovery(
             seconds, baseline.work, fault, since_ms, min(expectations.recovery_ms, limit_ms), expectations
         ),
@@ -119,7 +121,7 @@ def _explain_objection(
     """Return why a service has not recovered in time, with what its connections and its latest requests add to that."""
     now_ms = seconds[-1].end_ms
     recent = between(seconds, max(since_ms, now_ms - RECENT_MS))
-    if reason.cause is ServiceCause.STILL_FAILING:
+    if reason.cause in (ServiceCause.STILL_FAILING, ServiceCause.CONTENT_STILL_LOST):
         if is_under_fault and fault.spoils_old_connections and work.holds_old_connections(seconds[-1], fault):
             reason = Evidence(_cause_of_keeping(fault), duration_ms=now_ms - since_ms)
         elif wait_ms := work.find_slow_server(recent, baseline.seconds):

@@ -12,7 +12,14 @@ from raftchaos.experiments.reasons.service import ServiceCause as Cause
 from raftchaos.experiments.reasons.service import ServiceResult
 from raftchaos.probes.results.service_activity import size_class
 from raftchaos.verdicts.evaluation.service.judge import Judgment, judge_service
-from raftchaos.verdicts.evaluation.service.records import Body, Expectations, FaultPeriod, PeriodKind, Second
+from raftchaos.verdicts.evaluation.service.records import (
+    Body,
+    Expectations,
+    FaultPeriod,
+    PeriodKind,
+    Second,
+    WatchedService,
+)
 from raftchaos.verdicts.wording.service_sentences import advise_on_finding, describe_finding
 from tests.support.service_records import CALLS, activity, page
 
@@ -57,6 +64,12 @@ def test_a_fallback_has_not_survived_but_does_not_fail() -> None:
     assert (finding.cause, finding.result, finding.is_failure) == (Cause.CONTENT_LOST, ServiceResult.DEGRADED, False)
     assert (finding.subject, finding.count) == ("GET /cart", 60)
     assert (judgment.requests.failed, judgment.objection, judgment.damage) == (60, None, ())
+
+
+def test_pages_of_many_sizes_can_lose_their_content() -> None:
+    chance = random.Random(0)
+    judgment = judge(records(lambda second: chance.randrange(300, 900) if second < START else 2))
+    assert judgment.finding.cause is Cause.CONTENT_STILL_LOST
 
 
 def test_a_late_fallback_is_counted_once() -> None:
@@ -109,7 +122,10 @@ def test_a_check_shows_the_content_that_the_records_lack() -> None:
 
 
 def test_a_caller_that_stays_empty_has_not_recovered() -> None:
-    assert judge(records(empty_between(START, LIMIT)), watcher="front").finding.cause is Cause.CONTENT_STILL_LOST
+    assert (
+        judge(records(empty_between(START, LIMIT)), watcher=WatchedService("front", is_caller=True)).finding.cause
+        is Cause.CONTENT_STILL_LOST
+    )
 
 
 UNHARMED: dict[str, Sizes] = {
@@ -140,6 +156,11 @@ def test_long_polls_and_unfinished_jobs_may_be_empty() -> None:
 @pytest.mark.parametrize("cached_seconds", [5, 60, 88])
 def test_a_fallback_that_expires_in_time_has_recovered(cached_seconds: int) -> None:
     judgment = judge(records(empty_between(START, END + cached_seconds)))
+    assert (judgment.finding.cause, judgment.objection) == (Cause.CONTENT_LOST, None)
+
+
+def test_a_list_that_fills_again_has_recovered() -> None:
+    judgment = judge(records(lambda second: FULL if second < START else EMPTY + 2 * (second - START)))
     assert (judgment.finding.cause, judgment.objection) == (Cause.CONTENT_LOST, None)
 
 
