@@ -11,6 +11,7 @@ they go on after the fault, even as a small share, the service has not recovered
 
 from collections.abc import Iterator, Sequence
 from itertools import dropwhile
+from statistics import median_high
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -108,9 +109,13 @@ def _find_loss(name: str, bodies: Sequence[Body], faults: Sequence[FaultPeriod],
 
 def _find_leap(before: Sequence[Body], later: Sequence[Body]) -> tuple[int, int] | None:
     """Return the index of the first shrunken body in `later` and the largest size class that is shrunken, or None."""
-    smallest = min(body.size_class for body in before)
-    largest = max(body.size_class for body in before)
-    smallest_at_first = min(body.size_class for body in before[: len(before) // 2 + 1])
+    classes = [body.size_class for body in before]
+    smallest = min(classes)
+    largest = max(classes)
+    middle = len(classes) // 2
+    smallest_at_first = min(classes[: max(1, middle)])
+    if median_high(classes[-3:]) < smallest_at_first:
+        return None  # The route was draining already.
     for index, body in enumerate(later):
         if smallest_at_first - smallest > _MIN_LEAP_CLASSES // 3:
             return None  # The route is draining step by step, and its last step will look like a leap.

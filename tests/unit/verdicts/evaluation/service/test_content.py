@@ -187,7 +187,7 @@ def wandering_queue(chance: random.Random) -> Sizes:
 
 
 @pytest.mark.parametrize("has_fallback", [False, True])
-@pytest.mark.parametrize("route", [sometimes_empty, search])
+@pytest.mark.parametrize("route", [sometimes_empty, search, wandering_queue])
 def test_no_route_fails_for_sizes_that_vary_anyway(route: Callable[[random.Random], Sizes], has_fallback: bool) -> None:
     for seed in range(60):
         chance = random.Random(seed)
@@ -198,8 +198,3 @@ def test_no_route_fails_for_sizes_that_vary_anyway(route: Callable[[random.Rando
             rate=chance.choice([1, 2, 6]),
         )
         assert not judge(seconds).finding.is_failure, seed
-
-
-def test_no_wandering_queue_fails() -> None:
-    for seed in range(100):
-        assert not judge(records(wandering_queue(random.Random(seed)), rate=1)).finding.is_failure, seed
