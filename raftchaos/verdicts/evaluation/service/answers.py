@@ -105,6 +105,9 @@ class RouteBaseline(NamedTuple):
 
 Baselines = Mapping[str, RouteBaseline]
 _NEW_ROUTE: Final = RouteBaseline()
+Shrunken = Mapping[tuple[str, int], int]
+"""The number of responses without their usual content, by their route and the end of their second."""
+_NONE_SHRUNKEN: Final[Shrunken] = frozendict()
 
 
 class _Tally(NamedTuple):
@@ -128,6 +131,10 @@ class _Tally(NamedTuple):
     def errors(self) -> int:
         """The failed requests without the declined ones, whose share the clients decide."""
         return self.failed - self.declined
+
+    def with_shrunken(self, count: int) -> _Tally:
+        """Count responses without content as failed. A fallback often follows a timeout, so they are the late ones."""
+        return self._replace(failed=min(self.total, self.failed + count), late=max(0, self.late - count))
 
 
 def learn_routes(baseline: Sequence[Second], earlier: Sequence[Second] = ()) -> dict[str, RouteBaseline]:
@@ -288,9 +295,11 @@ def is_repaired(defect: FailingRoute, seconds: Sequence[Second]) -> bool:
 # ---- Under the faults
 
 
-def count_requests(seconds: Sequence[Second], baseline: Sequence[Second], baselines: Baselines) -> RequestCounts:
+def count_requests(
+    seconds: Sequence[Second], baseline: Sequence[Second], baselines: Baselines, shrunken: Shrunken = _NONE_SHRUNKEN
+) -> RequestCounts:
     """Count the requests for all routes that worked before. A refusal on an HTTP port stands for one request."""
-    return count_requests_at(find_http_ports((*baseline, *seconds)), seconds, baselines)
+    return count_requests_at(find_http_ports((*baseline, *seconds)), seconds, baselines, shrunken)
 
 
 def find_http_ports(seconds: Sequence[Second]) -> set[int]:
@@ -298,12 +307,18 @@ def find_http_ports(seconds: Sequence[Second]) -> set[int]:
     return {link.port for second in seconds for link in second.activity.links if link.is_http}
 
 
-def count_requests_at(http_ports: set[int], seconds: Sequence[Second], baselines: Baselines) -> RequestCounts:
+def count_requests_at(
+    http_ports: set[int], seconds: Sequence[Second], baselines: Baselines, shrunken: Shrunken
+) -> RequestCounts:
     """Return `count_requests` for a service whose HTTP ports are known."""
     http_routes = {route.route for second in seconds for route in second.activity.routes}
     refused = sum(second.link(LinkRole.CLIENTS, port).refused for second in seconds for port in http_ports)
     tallies_by_route = _tally_routes(seconds, baselines)
-    tallies = [tally for name in http_routes for tally in tallies_by_route.get(name, ())]
+    tallies = [
+        tally.with_shrunken(shrunken.get((name, tally.end_ms), 0))
+        for name in http_routes
+        for tally in tallies_by_route.get(name, ())
+    ]
     failed = sum(tally.failed for tally in tallies)
     return RequestCounts(
         total=sum(tally.total for tally in tallies) + refused,

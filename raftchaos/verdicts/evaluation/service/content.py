@@ -9,15 +9,13 @@ Shrunken responses under a fault may be a sensible fallback, so they only rule o
 they go on after the fault, even as a small share, the service has not recovered.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import dropwhile
 from statistics import median_high
 from typing import Final, NamedTuple
 
-from msgspec.structs import replace
-
 from raftchaos.cluster.state.damage import MAX_ROUTE_LENGTH, FailingRoute, route_checksum
-from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.probes.results.service_activity import OTHER_ROUTES
 from raftchaos.verdicts.evaluation.service.answers import Baselines
@@ -73,6 +71,8 @@ def find_losses(
     The checks show what the records cannot, as under TLS. Two kinds of route rightly have no content at times: a long
     poll without events, and an audit's question for a job that is not done yet.
     """
+    if not faults:
+        return []
     exempt = {OTHER_ROUTES, *(name for name, route in usual.items() if route.may_wait)}
     routes: dict[str, list[Body]] = {}
     for name, body in _bodies(seconds):
@@ -112,8 +112,7 @@ def _find_leap(before: Sequence[Body], later: Sequence[Body]) -> tuple[int, int]
     classes = [body.size_class for body in before]
     smallest = min(classes)
     largest = max(classes)
-    middle = len(classes) // 2
-    smallest_at_first = min(classes[: max(1, middle)])
+    smallest_at_first = min(classes[: max(1, len(classes) // 2)])
     if median_high(classes[-3:]) < smallest_at_first:
         return None  # The route was draining already.
     for index, body in enumerate(later):
@@ -142,11 +141,14 @@ def find_harm(losses: Sequence[Loss]) -> Evidence | None:
     return max(harms, key=lambda evidence: evidence.count, default=None)
 
 
-def with_shrunken(requests: RequestCounts, losses: Sequence[Loss]) -> RequestCounts:
-    """Count shrunken responses as failed. A fallback often follows a timeout, so they may be among the late ones."""
-    shrunken = sum(loss.count()[0] for loss in losses if not loss.is_check)
-    failed = min(requests.total, requests.failed + shrunken)
-    return replace(requests, failed=failed, late=max(0, requests.late - shrunken))
+def count_by_second(losses: Sequence[Loss]) -> Counter[tuple[str, int]]:
+    """Count the shrunken responses by their route and the end of their second."""
+    counts: Counter[tuple[str, int]] = Counter()
+    for loss in losses:
+        for body in loss.bodies:
+            if body.size_class <= loss.max_class and not loss.is_check:
+                counts[loss.name, body.at_ms] += body.responses
+    return counts
 
 
 # ---- After the faults

@@ -97,7 +97,9 @@ class Judgment(NamedTuple):
     """Whether requests could be read, other than health checks."""
 
 
-def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expectations: Expectations) -> Judgment:
+def judge_service(  # noqa: C901 - one flat branch for each kind of finding, in the order of their precedence
+    seconds: Sequence[Second], faults: Sequence[FaultPeriod], expectations: Expectations
+) -> Judgment:
     """Return what has happened to an instance of a service so far.
 
     Args:
@@ -114,7 +116,6 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     if not faults:
         return _judge_baseline(seconds, baseline, expectations)
 
-    baseline = baseline._replace(losses=content.find_losses(seconds, faults, baseline.routes, expectations))
     steps = [fault for fault in faults if fault.kind is not PeriodKind.SWITCH]
     disturbed = exposure.before_restart(between(seconds, faults[0].onset_ms - SECOND_MS), steps)
     restarts = processes.count_restarts(disturbed)
@@ -164,7 +165,9 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
     else:
         finding = to_finding(*exposure.describe(seconds, exposed, steps, baseline, expectations))
     failed_at_ms = 0 if failure_evidence is None else failure_evidence.at_ms
-    requests = answers.count_requests(exposed, baseline.seconds, baseline.routes)
+    requests = answers.count_requests(
+        exposed, baseline.seconds, baseline.routes, content.count_by_second(baseline.losses)
+    )
     suspect = suspect or exposure.explain_missing_evidence(finding, seconds, exposed, steps, baseline)
     without_witness = None
     if unread := exposure.judge_unread_clients(seconds, exposed, steps, baseline, expectations):
@@ -176,7 +179,7 @@ def judge_service(seconds: Sequence[Second], faults: Sequence[FaultPeriod], expe
         failure=failure,
         failed_at_ms=failed_at_ms,
         damage=recovered.damage,
-        requests=content.with_shrunken(requests, baseline.losses),
+        requests=requests,
         suspect=suspect,
         longest_wait_ms=answers.longest_wait_ms(exposed, baseline.routes),
         connects_for_each_call=connects_for_each_call(baseline.seconds),
@@ -227,11 +230,11 @@ def choose_baseline(
     own_seconds = [second for second in all_seconds if not second.activity.is_from_earlier_task]
     if not own_seconds:
         return None
-    own_baseline = learn_baseline(own_seconds, expectations)
-    objection = object_to_baseline(own_baseline)
-    if objection is None or objection.cause is not ServiceCause.STILL_OBSERVING or len(own_seconds) == len(all_seconds):
-        return own_baseline
-    return learn_baseline(all_seconds, expectations)
+    baseline = learn_baseline(own_seconds, expectations)
+    objection = object_to_baseline(baseline)
+    if objection and objection.cause is ServiceCause.STILL_OBSERVING and len(own_seconds) < len(all_seconds):
+        baseline = learn_baseline(all_seconds, expectations)
+    return baseline._replace(losses=content.find_losses(seconds, faults, baseline.routes, expectations))
 
 
 def _judge_baseline(seconds: Sequence[Second], baseline: Baseline, expectations: Expectations) -> Judgment:

@@ -4,7 +4,7 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from raftchaos.experiments.probe_summaries import RequestCounts
-from raftchaos.verdicts.evaluation.service import answers, exposure
+from raftchaos.verdicts.evaluation.service import answers, content, exposure
 from raftchaos.verdicts.evaluation.service.judge import choose_baseline
 from raftchaos.verdicts.evaluation.service.records import Expectations, FaultPeriod, Second
 
@@ -29,13 +29,17 @@ def tally_seconds(
     routes = {} if baseline is None else baseline.routes
     exposed = exposure.exposed_seconds(seconds, faults) if faults and baseline is not None else ()
     exposed_ends_ms = {second.end_ms for second in exposed}
+    shrunken = content.count_by_second(() if baseline is None else baseline.losses)
+    shrunken_ends_ms = {end_ms for _, end_ms in shrunken}
     http_ports = answers.find_http_ports(seconds)
     for second in seconds:
         if not second.activity.is_from_earlier_task:
             yield SecondTally(
                 end_ms=second.end_ms,
-                requests=answers.count_requests_at(http_ports, [second], routes),
+                requests=answers.count_requests_at(http_ports, [second], routes, shrunken),
                 longest_wait_ms=answers.longest_wait_ms([second], routes),
-                is_bad=not second.activity.processes or answers.is_bad_second(second, routes),
+                is_bad=not second.activity.processes
+                or second.end_ms in shrunken_ends_ms
+                or answers.is_bad_second(second, routes),
                 is_exposed=second.end_ms in exposed_ends_ms,
             )

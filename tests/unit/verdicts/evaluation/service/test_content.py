@@ -20,6 +20,7 @@ from raftchaos.verdicts.evaluation.service.records import (
     Second,
     WatchedService,
 )
+from raftchaos.verdicts.evaluation.service.tallies import tally_seconds
 from raftchaos.verdicts.wording.service_sentences import advise_on_finding, describe_finding
 from tests.support.service_records import CALLS, activity, page
 
@@ -64,6 +65,12 @@ def test_a_fallback_has_not_survived_but_does_not_fail() -> None:
     assert (finding.cause, finding.result, finding.is_failure) == (Cause.CONTENT_LOST, ServiceResult.DEGRADED, False)
     assert (finding.subject, finding.count) == ("GET /cart", 60)
     assert (judgment.requests.failed, judgment.objection, judgment.damage) == (60, None, ())
+
+
+def test_the_timeline_shows_the_same_harm() -> None:
+    tallies = list(tally_seconds(records(empty_between(START, END)), [FAULT], Expectations("shop", "redis")))
+    assert sum(tally.requests.failed for tally in tallies) == 60
+    assert sum(tally.is_bad for tally in tallies) == END - START
 
 
 def test_pages_of_many_sizes_can_lose_their_content() -> None:
