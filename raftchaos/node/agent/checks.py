@@ -312,7 +312,7 @@ def _suite_task(state: ClusterState, task: Task) -> SuiteTask | None:
     if not (tests_service or run.current.is_restart):
         return None
     requests = [pack((probe.type, probe.parameters)) for probe in experiment.steady_state if probe.sends_requests]
-    requests += [pack(load.parameters) for load in experiment.load]
+    requests += [pack(replace(load.parameters, audit=None)) for load in experiment.load]
     return SuiteTask(run.id, run.revision, run.current.is_restart, frozenset(requests))
 
 
