@@ -15,6 +15,7 @@ from raftchaos.common import limits
 from raftchaos.common.network.address import is_loopback, parse_address
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe, SourcePolicy
 
 
@@ -83,7 +84,8 @@ def assigned_nodes(
 
     If a single node is needed, a node that is not a target is preferred, because faults on the probing machine would
     distort the results. Among equally suitable nodes, the one that led the cluster when the task was submitted comes
-    last. The service is then still observed if that leader fails.
+    last. The service is then still observed if that leader fails. The tasks of a suite run all choose the same node
+    instead, so that each can adopt the checks of the one before.
 
     Args:
         placement: Where the probe or load is configured to run.
@@ -101,6 +103,19 @@ def assigned_nodes(
     if isinstance(placement, SourcePolicy):
         if placement is SourcePolicy.TARGETS:
             return [name for name in eligible_nodes if task.may_affect(name)]
+        if not preferred_nodes and _shares_checks(task.orchestration):
+            return eligible_nodes[:1]
         choices = [name for name in eligible_nodes if name in preferred_nodes] or eligible_nodes
         return sorted(choices, key=lambda name: (name in task.targets, name == task.leader_at_submission))[:1]
     return [name for name in eligible_nodes if matches(nodes[name], placement)]
+
+
+def _shares_checks(experiment: ResolvedOrchestration) -> bool:
+    """Return whether an experiment is a cell of a suite run, or a restart, whose faults act on services only."""
+    if experiment.cell is None:
+        is_of_run = Consent.RESTART_SERVICE in experiment.consents
+    else:
+        is_of_run = experiment.cell.run_started_ms is not None
+    faults = (fault for step in experiment.steps for fault in step.faults)
+    watches_service = any(probe.watches_service for probe in experiment.steady_state)
+    return is_of_run and watches_service and all(fault.target_service for fault in faults)
