@@ -259,6 +259,7 @@ class _CommandWithProgram(RememberingCommand):
 @click.option(
     "--header", "headers", metavar="'NAME: VALUE'", multiple=True, help="A header of all requests. Repeatable."
 )
+@click.option("--ca-file", metavar="FILE", help="The private CA of the URLs, which the peers need at the same path.")
 @click.option(
     "--login", "login_url", metavar="URL", help="The page with the login form; default: where the service redirects."
 )
@@ -308,6 +309,7 @@ def command(
 
     With --all, it writes DIR/suite.yaml, from which the cluster plans those experiments for every service. Repeating it
     only adds what is new. All options go into that file, and the value of one for a service begins with SERVICE=.
+    Without that, --url and --audit judge every service, and the URL may be grpc://HOST:PORT.
 
     With --compose, or the COMMAND that starts the service, `init` scans it, and saves one experiment per dependency.
     `raftchaos scan` then repeats the scan. In a terminal, `init` asks for what the options do not say.
@@ -324,7 +326,7 @@ def command(
       raftchaos init --service shop --url http://shop.example/cart --optional redis
       raftchaos init --service shop --steady-state shop-errors --allow closeDatabaseConnections
       raftchaos init --all --seconds 60
-      raftchaos init --all --url shop=http://shop.example/cart --optional shop=redis
+      raftchaos init --all --url https://shop.example/cart --optional shop=redis
       raftchaos init
       raftchaos init --url http://127.0.0.1:8080/cart --url /orders -- uvicorn shop:app --port 8080
       raftchaos init --openapi http://127.0.0.1:8000/openapi.json --user ann --allow-writes -- uvicorn shop:app

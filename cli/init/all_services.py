@@ -9,8 +9,10 @@ from pathlib import Path
 from raftchaos.cli.init import saved_suites
 from raftchaos.cli.init.files import has_terminal, print_notes
 from raftchaos.cli.init.folder_conversion import ConvertedFolder, EarlierFolder, convert_folder, read_earlier_folder
+from raftchaos.cli.init.fronts import ask_for_url
 from raftchaos.cli.init.service import ask_for_consents, secrets_note
 from raftchaos.cli.init.suite_applications import TriedApplication, try_application
+from raftchaos.cli.init.suite_checks import add_checks, try_checks
 from raftchaos.cli.init.suite_options import (
     TypedOptions,
     apply_dependency_options,
@@ -30,6 +32,7 @@ from raftchaos.client.messages.suite_plans import PlannedCell, SuitePlanView
 from raftchaos.common.errors import Conflict, NotFound, UsageError
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.text import format_names, join_names
+from raftchaos.experiments.spec.checks import MAX_CHECKS
 from raftchaos.experiments.suites import SystemPart
 from raftchaos.onboarding.credentials import write_secrets
 from raftchaos.onboarding.http_request import Json
@@ -46,6 +49,7 @@ from raftchaos.suites.planning.service_plan import ServicePlan
 from raftchaos.suites.planning.suite_cells import service_plans
 from raftchaos.suites.planning.suite_document import member_documents, with_contents
 from raftchaos.suites.planning.suite_file import SuiteFile, add_items, as_list, section
+from raftchaos.suites.planning.unread_fronts import find_unread_fronts
 from raftchaos.suites.report.plan_view import plan_view
 
 
@@ -68,12 +72,15 @@ def init_all(folder: Path, typed: Options, *, password_stdin: bool, peers: str, 
     if is_new:
         _start_from_saved(file, saved)
     applications = _try_applications(folder, file, earlier, options, peers, password_stdin=password_stdin)
-    watch = watch_system(peers, watch_seconds(typed), [application.draft for application in applications.values()])
+    checks = try_checks(folder, options.for_checks, password_stdin=password_stdin)
+    tried = [*applications.values(), *checks.applications]
+    watch = watch_system(peers, watch_seconds(typed), [application.draft for application in tried])
     watch = watch._replace(system=watch.system.within(file.document["metadata"].get("namespace") or ""))
     converted = None if earlier is None else convert_folder(earlier, file, watch)
     spec_before = {} if is_new else copy.deepcopy(file.spec)
 
     apply_suite_options(file.spec, typed)
+    add_checks(file.spec, checks.entries)
     entries = list_named_services(file.spec, list({**options.by_service, **applications}), watch.system)
     for name, entry in entries.items():
         apply_service_options(file.spec, entry, options.by_service.get(name, {}), watch)
@@ -84,13 +91,14 @@ def init_all(folder: Path, typed: Options, *, password_stdin: bool, peers: str, 
     apply_dependency_options(file.spec, options.for_callers, watch)
     with_objectives = [entries[name] for name, each in options.by_service.items() if "steady-state" in each]
     _lengthen_faults(file, with_objectives, watch, peers)
+    tried += _ask_for_checks(folder, file, spec_before, watch)
 
     suite = file.resolve()
     check_settings(suite, str(file.path))
     view = plan_view(suite, watch.system.services, watch.environments, watch.time_ms)
     if is_new and not view.cells:
         raise _nothing_to_test(unlisted.elsewhere)
-    is_written = _write(folder, file, applications.values(), converted)
+    is_written = _write(folder, file, tried, converted)
     result = SuiteResult(
         folder=folder,
         file=file.path,
@@ -174,7 +182,8 @@ def _try_applications(
             specs[name] = json.loads(settings.application)
     may_have_alias = specs and not options.by_service.keys() <= {*services, *specs}
     system = watch_system(peers, 0, []).system if may_have_alias else SeenSystem({})
-    if password_stdin and not specs and not any("user" in each for each in options.by_service.values()):
+    has_user = any("user" in each for each in (*options.by_service.values(), options.for_checks))
+    if password_stdin and not specs and not has_user:
         raise UsageError("--password-stdin needs a user name", hint="add --user NAME")
     entries = {name: find_entry(specs, name, system) or name for name in options.by_service}
     entries |= {name: name for name in specs if name not in entries.values()}
@@ -185,6 +194,23 @@ def _try_applications(
         if tried := try_application(folder, entry, typed, specs.get(entry), password_stdin=reads_password):
             applications[name] = tried
     return applications
+
+
+def _ask_for_checks(folder: Path, file: SuiteFile, spec_before: Json, watch: Watch) -> list[TriedApplication]:
+    """Ask in the terminal for a URL of each new front whose clients cannot be read, and add it to the checks."""
+    settled = set(map(watch.system.full_name, spec_before.get("services") or ()))
+    tried: list[TriedApplication] = []
+    while has_terminal():
+        plans = service_plans(file.resolve().plan, watch.system, watch.environments)
+        fronts = find_unread_fronts((plan for plan in plans if plan.service.name not in settled), watch.service_map)
+        if not fronts or len(as_list(file.spec.get("checks"))) >= MAX_CHECKS:
+            break
+        settled.add(fronts[0].service)
+        if url := ask_for_url(fronts[0]):
+            checks = try_checks(folder, {"url": [url]})
+            add_checks(file.spec, checks.entries)
+            tried += checks.applications
+    return tried
 
 
 def _set_application(fields: Json, entry: str, application: TriedApplication, watch: Watch) -> None:

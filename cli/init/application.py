@@ -2,6 +2,7 @@
 
 import os
 import shlex
+import ssl
 from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple, Self
@@ -12,6 +13,7 @@ from raftchaos.cli.passwords import read_password
 from raftchaos.cli.remembered_options import Options
 from raftchaos.cli.views.output import print_note, sanitize, typed_command
 from raftchaos.common.errors import UsageError
+from raftchaos.common.network.client_tls import verifying_context
 from raftchaos.onboarding.application import (
     ApplicationDraft,
     ApplicationInput,
@@ -36,16 +38,18 @@ class ApplicationOptions(NamedTuple):
     password_stdin: bool = False
     password: str | None = None
     """The password that an earlier `init` has stored."""
+    ca_file: Path | None = None
 
     @classmethod
     def of(cls, options: Options, *, password_stdin: bool = False) -> Self:
-        """Return those among the options of a run."""
+        """Return those among the options of a run. Raises `UsageError`."""
         return cls(
             urls=options.get("url", ()),
             headers=options.get("header", ()),
             login_url=options.get("login"),
             user=options.get("user"),
             password_stdin=password_stdin,
+            ca_file=parse_ca_file(options["ca-file"]) if options.get("ca-file") else None,
         )
 
     def with_stored_secrets(self, secret_dir: Path | None, earlier_spec: Json, *, keeps_user: bool) -> Self:
@@ -65,6 +69,17 @@ class ApplicationOptions(NamedTuple):
         )
 
 
+def parse_ca_file(text: str) -> Path:
+    """Return the absolute path of a file with CA certificates. Raises `UsageError` if it has none."""
+    file = Path(os.path.abspath(os.path.expanduser(text)))
+    try:
+        verifying_context(file)
+    except OSError as error:
+        reason = "it has no certificate in PEM format" if isinstance(error, ssl.SSLError) else error.strerror
+        raise UsageError(f"cannot use {file} as a CA: {reason}", hint="name another with --ca-file") from None
+    return file
+
+
 def health_criteria(options: Options) -> HealthCriteria:
     """Return the criteria among the options of a run. Raises `UsageError`."""
     status = parse_status(options["status"]) if options.get("status") else None
@@ -80,7 +95,7 @@ def read_application_input(options: ApplicationOptions) -> ApplicationInput:
     if options.user is not None:
         password = options.password or read_init_password(options.user, from_stdin=options.password_stdin)
         login = FormCredentials(urljoin(requests[0].url, options.login_url or ""), options.user, password)
-    return ApplicationInput(requests, dict(map(parse_header, options.headers)), login)
+    return ApplicationInput(requests, dict(map(parse_header, options.headers)), login, options.ca_file)
 
 
 def parse_requests(texts: Sequence[str]) -> list[HttpRequest]:
@@ -113,6 +128,8 @@ def draft_notes(draft: ApplicationDraft) -> list[str]:
         f"the parameter {name} in a path of the application may be a credential: check it before you share the file"
         for name in sorted({name for step in steps for name in suspicious_parameters(step["path"])})
     ]
+    if ca_file := draft.document["spec"].get("caFile"):
+        notes.append(f"the peers need the CA at {ca_file}, where every user of their hosts must be able to read it")
     return notes
 
 

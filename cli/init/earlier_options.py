@@ -57,6 +57,7 @@ APPLICATION_RULES: Final[dict[str, Rule]] = {
     "header": Setting(_header_name),
     "login": ONE_VALUE,
     "user": ONE_VALUE,
+    "ca-file": ONE_VALUE,
     "status": ONE_VALUE,
     "max-latency-ms": ONE_VALUE,
 }
@@ -120,6 +121,8 @@ def read_earlier_options(folder: Path, subject: str, *, uses_application: bool =
     if "user" in section and "login" not in spec:  # The header of Basic authentication comes from --user.
         headers = [header for header in headers if _header_name(header) != "authorization"]
     described: Options = {"url": request_options(spec), "header": headers}
+    if spec.get("caFile"):
+        described["ca-file"] = spec["caFile"]
     if "user" not in section:
         described |= login_options(spec)
     if not is_recorded:
@@ -163,7 +166,7 @@ def _read_used_application(folder: Path) -> Json | None:
 
 def save_options(folder: Path, subject: str, options: Options) -> None:
     """Replace a section of `init.yaml`. Requests and headers may have credentials, so it only names their file."""
-    section = {name: value for name, value in options.items() if value and name not in ("url", "header")}
+    section = {name: value for name, value in options.items() if value and name not in ("url", "header", "ca-file")}
     if "url" in options:
         section[_APPLICATION_KEY] = APPLICATION_FILE_NAME
     file = options_file(folder)

@@ -3,10 +3,12 @@
 import re
 import shlex
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Any, Final
 
 import click
 
+from raftchaos.cli.init.application import parse_ca_file
 from raftchaos.cli.passwords import read_password
 from raftchaos.cli.views.output import sanitize
 from raftchaos.common.errors import UsageError
@@ -14,6 +16,7 @@ from raftchaos.common.text import join_names
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.login import FormCredentials
 from raftchaos.onboarding.service import parse_service_location
+from raftchaos.probes.catalog.base import is_url
 lazy from raftchaos.onboarding.service import Service
 
 _CONSENT_QUESTIONS: Final = {
@@ -70,6 +73,26 @@ def prompt_page() -> Service:
     """Prompt for the URL of a page of the service."""
     _echo_stderr("Which URL should be scanned? Choose one that uses all dependencies, such as /cart.")
     return _prompt("   URL", parse_service_location)
+
+
+def prompt_front_url(problem: str) -> str | None:
+    """State a problem that a URL solves, and prompt for one. Return None if the user enters none."""
+
+    def parse(text: str) -> str:
+        if text and not is_url(text):
+            raise UsageError("expected a URL such as https://shop.example/cart")
+        return text
+
+    _echo_stderr(sanitize(problem))
+    _echo_stderr("Which URL do these clients request? Choose one that uses the dependencies, or press Enter for none.")
+    return _prompt("   URL", parse, "") or None
+
+
+def prompt_ca_file(origin: str) -> Path | None:
+    """Prompt for the file with the CA of a server. Return None if the user enters none."""
+    _echo_stderr(sanitize(f"This machine does not trust the certificate of {origin}. Which PEM file has its CA?"))
+    _echo_stderr("The peers need it at the same path. Press Enter if they trust the certificate anyway.")
+    return _prompt("   file", lambda text: parse_ca_file(text) if text else "", "") or None
 
 
 def prompt_consent(consent: Consent, names: Sequence[str]) -> bool:

@@ -25,7 +25,8 @@ from raftchaos.cli.init.earlier_options import (
 )
 from raftchaos.cli.init.estimate import estimate_folder, estimate_lines
 from raftchaos.cli.init.files import has_terminal, print_notes, report_files
-from raftchaos.cli.init.prompts import prompt_consent
+from raftchaos.cli.init.fronts import ask_for_url, front_note
+from raftchaos.cli.init.prompts import prompt_ca_file, prompt_consent
 from raftchaos.cli.init.settings import check_dependency_names, find_service, service_settings
 from raftchaos.cli.init.watch import WATCH_HINT, Watch, watch_seconds, watch_system
 from raftchaos.cli.peers.connection import call_peer
@@ -52,6 +53,7 @@ from raftchaos.onboarding.application import (
     draft_application,
     read_application_name,
 )
+from raftchaos.onboarding.browser import UntrustedCertificate
 from raftchaos.onboarding.credentials import write_secrets
 from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME, HealthCriteria
 from raftchaos.onboarding.project_files import check_overwrite
@@ -73,6 +75,7 @@ from raftchaos.suites.planning.planner import plan_service
 from raftchaos.suites.planning.selection import Exclusions
 from raftchaos.suites.planning.service_experiments import PlannedExperiment, can_cut_off_instance, with_restart_opt_in
 from raftchaos.suites.planning.service_plan import READ_ONLY_FAULTS, ServicePlan
+from raftchaos.suites.planning.unread_fronts import find_unread_fronts
 from raftchaos.suites.report.matrix_text import EVENT_LABELS
 
 
@@ -95,11 +98,7 @@ def init_service(
     print_kept(recalled.kept)
     options = recalled.options
     has_pages = "url" in options
-    if not has_pages and (password_stdin or not options.keys().isdisjoint(APPLICATION_RULES)):
-        raise UsageError(
-            "a login, --header, --status and --max-latency-ms concern the requests of --url, but there are none",
-            hint="add --url with an endpoint that uses the service's dependencies, or leave them out and --forget them",
-        )
+    _check_request_options(options, password_stdin=password_stdin)
     application_file = folder / APPLICATION_FILE_NAME
     keeps_application = has_pages and not describes_application(typed, password_stdin=password_stdin)
     texts = {}
@@ -128,6 +127,12 @@ def init_service(
     if texts:
         check_application_owner(application_file, service.name)
     check_overwrite(signed_files(folder, service.name), force)
+    fronts = find_unread_fronts([plan], watch.service_map)
+    if fronts and (url := ask_for_url(fronts[0])):
+        init_service(
+            folder, name, typed | {"url": [url]}, password_stdin=False, peers=peers, output=output, force=force
+        )
+        return
     if has_terminal() and not plan.consents:
         plan = plan._replace(consents=ask_for_consents([plan]))
     experiments = [with_restart_opt_in(plan, experiment) for experiment in accepted_experiments(plan, text, peers)]
@@ -137,7 +142,17 @@ def init_service(
     save_with_consents(folder, plan, recalled)
     stored_note = store_secrets(draft, folder) if texts else None
     print_notes([*plan_notes(plan), *restart_and_address_notes(plan), audit_note(plan), stored_note])
+    print_notes([front_note(fronts, "--force --url URL")])
     _show_result(plan, experiments, files, folder / "experiments", output)
+
+
+def _check_request_options(options: Options, *, password_stdin: bool) -> None:
+    if "url" not in options and (password_stdin or not options.keys().isdisjoint(APPLICATION_RULES)):
+        raise UsageError(
+            "a login, --header, --ca-file, --status and --max-latency-ms concern the requests of --url, but there are "
+            "none",
+            hint="add --url with an endpoint that uses the service's dependencies, or leave them out and --forget them",
+        )
 
 
 def _plan_all_links(settings: ServiceSettings, typed: Options, watch: Watch) -> ServicePlan:
@@ -208,12 +223,18 @@ def _try_kept_reads(folder: Path, recalled: Recalled) -> ApplicationDraft | None
 def draft_healthy_application(name: str, options: ApplicationOptions, criteria: HealthCriteria) -> ApplicationDraft:
     """Try the requests of an application, and print the results. Raises `Refused` if one gets an error."""
     given = read_application_input(options)
-    draft = asyncio.run(draft_application(sanitize_name(name) or "application", given, criteria))
+    name = sanitize_name(name) or "application"
+    draft = asyncio.run(draft_application(name, given, criteria))
+    is_untrusted = any(isinstance(trial.error, UntrustedCertificate) for trial in draft.trials)
+    if is_untrusted and has_terminal() and (ca_file := prompt_ca_file(given.requests[0].origin)):
+        draft = asyncio.run(draft_application(name, given._replace(ca_file=ca_file), criteria))
     print_trials(draft)
     print_notes([*draft_notes(draft), login_advice(draft) if criteria.status is None else None])
     for trial in draft.trials:
         url = trial.request.url.partition("?")[0]
-        if trial.visit is None:
+        if isinstance(trial.error, UntrustedCertificate):
+            print_notes([f"{trial.error.message}. No experiment begins unless the peers trust it: {trial.error.hint}"])
+        elif trial.visit is None:
             # A name such as that of a Kubernetes Service works only inside the cluster.
             print_notes([f"{url} does not respond to this machine. No experiment begins unless the peers can reach it"])
         elif not trial.is_good and criteria.status is None:
@@ -332,7 +353,7 @@ def audit_note(plan: ServicePlan) -> str | None:
     """Return what the audit does or, for a worker that has none, how to get one."""
     if plan.audit_load is not None:
         return "every experiment queues a job each second for its audit, and nothing deletes their results"
-    if plan.service.listens:
+    if plan.service.listens or plan.callers:
         return None
     return (
         f"{plan.service.name} serves no requests. Its traffic shows whether its work resumes, but not whether it "

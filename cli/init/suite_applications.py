@@ -87,6 +87,7 @@ def try_application(
 def _options_of(spec: Json, secrets: Path, *, forgets_user: bool) -> Options:
     """Return the options that describe an application."""
     options: Options = {"url": request_options(spec), "header": header_options(spec), **login_options(spec)}
+    options["ca-file"] = spec.get("caFile")
     options |= select(criteria_options(spec), ["status"])
     if forgets_user:
         options.pop("login", None)  # The form is of no use without the user.

@@ -17,18 +17,13 @@ from raftchaos.suites.planning.suite_file import add_items, as_list, section
 
 _PREFIXED: Final = re.compile(r"([^\s=:/?][^\s=:?]*)=(.+)", re.DOTALL)
 """A value with its service. No URL, path, request or header begins like that."""
-AUDIT_EXAMPLE: Final = "--audit 'worker=POST http://shop.example/orders name={record}' '/orders/{record}'"
-_EXAMPLES: Final = {
-    "url": "--url shop=http://shop.example/cart",
-    "audit": AUDIT_EXAMPLE,
-    "steady-state": "--steady-state shop=shop-errors",
-}
-"""The options that must name their service."""
+_CHECK_OPTIONS: Final = ("url", "audit")
+"""Without a service, these become checks of the suite."""
 _DEPENDENCY_OPTIONS: Final = ("optional", "http", "dns-name", "restart-command")
 """Without a service, these apply to every service that calls the dependency."""
 _LOGIN_OPTIONS: Final = ("header", "login", "user")
-_CRITERIA_OPTIONS: Final = ("status", "max-latency-ms")
-"""Without a service, these and those of a login apply to the service that `--url` names."""
+_CRITERIA_OPTIONS: Final = ("status", "max-latency-ms", "ca-file")
+"""Without a service, these and those of a login apply to the requests of `--url`."""
 _FIELDS_OF_OPTIONS: Final = {
     "url": ("application", "instance"),
     "audit": ("audit",),
@@ -48,29 +43,35 @@ class TypedOptions(NamedTuple):
     """The options of each service, by the name that the user has typed."""
     for_callers: Options
     """The options that name only a dependency."""
+    for_checks: Options
+    """The options that describe the suite's checks."""
 
 
 def sort_options(typed: Options) -> TypedOptions:
     """Sort the typed options by their services. Raises `UsageError`."""
     by_service: dict[str, Options] = {}
     unprefixed: Options = {}
-    for option in (*_EXAMPLES, *_DEPENDENCY_OPTIONS, *_LOGIN_OPTIONS, *_CRITERIA_OPTIONS):
+    for_checks: Options = {}
+    for option in (*_CHECK_OPTIONS, "steady-state", *_DEPENDENCY_OPTIONS, *_LOGIN_OPTIONS, *_CRITERIA_OPTIONS):
         if option not in typed:
             continue
         is_repeatable = isinstance(typed[option], tuple | list)
         for value in typed[option] if is_repeatable else [typed[option]]:
             service, own_value = _split(value)
-            if service is None and option in _EXAMPLES:
-                raise UsageError(f"with --all, --{option} must name its service", hint=f"as in {_EXAMPLES[option]}")
-            options = unprefixed if service is None else by_service.setdefault(service, {})
+            if service is None and option == "steady-state":
+                raise UsageError(f"with --all, --{option} must name its service", hint=f"as in --{option} shop=errors")
+            without_service = for_checks if option in _CHECK_OPTIONS else unprefixed
+            options = without_service if service is None else by_service.setdefault(service, {})
             options[option] = [*options.get(option, ()), own_value] if is_repeatable else own_value
-    with_urls = [options for options in by_service.values() if "url" in options]
+    with_urls = [options for options in (*by_service.values(), for_checks) if "url" in options]
+    if "ca-file" in unprefixed and "audit" in for_checks:
+        for_checks["ca-file"] = unprefixed["ca-file"] if with_urls else unprefixed.pop("ca-file")
     for option in (*_LOGIN_OPTIONS, *_CRITERIA_OPTIONS):
         if option not in unprefixed:
             continue
         # Credentials must not reach a service for which they were not meant.
         if not with_urls or (option in _LOGIN_OPTIONS and len(with_urls) > 1):
-            advice = "add --url SERVICE=URL" if option == "max-latency-ms" else "begin its value with SERVICE="
+            advice = "add --url URL" if option in ("max-latency-ms", "ca-file") else "begin its value with SERVICE="
             raise UsageError(f"with --all, --{option} needs a service", hint=advice)
         value = unprefixed.pop(option)
         for options in with_urls:
@@ -79,7 +80,7 @@ def sort_options(typed: Options) -> TypedOptions:
         if len(options.get("audit", ())) > 1:
             raise UsageError("found --audit twice for one service, expected it once")
         service_settings(name, options, None)  # An invalid value must not wait for the watch.
-    return TypedOptions(by_service, unprefixed)
+    return TypedOptions(by_service, unprefixed, for_checks)
 
 
 def _split(value: Any) -> tuple[str | None, Any]:
@@ -97,6 +98,12 @@ def apply_suite_options(spec: Json, typed: Options) -> None:
     for fields in (spec, *filter(None, section(spec, "services").values())):
         for field in forgotten:
             fields.pop(field, None)
+    checks = as_list(spec.get("checks"))
+    kept_checks = [check for check in checks if ("audit" if check.get("read") else "url") not in forgotten_options()]
+    if kept_checks != checks:
+        spec["checks"] = kept_checks
+        if not kept_checks:
+            del spec["checks"]
     add_items(spec, "allow", typed.get("allow", ()))
     if "outage-seconds" in typed:
         spec["outageSeconds"] = typed["outage-seconds"]

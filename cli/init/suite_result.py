@@ -7,7 +7,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.cli.init.files import print_notes
 from raftchaos.cli.init.folder_conversion import ConvertedFolder
-from raftchaos.cli.init.suite_options import AUDIT_EXAMPLE
+from raftchaos.cli.init.fronts import front_note
 from raftchaos.cli.init.watch import Watch
 from raftchaos.cli.tasks.suite_dry_runs import DryRuns, describe_dry_runs, dry_run_data
 from raftchaos.cli.views.output import escape, format_duration, show
@@ -17,10 +17,13 @@ from raftchaos.experiments.suite_plan import MAX_SUITE_CELLS
 from raftchaos.experiments.suites import ResolvedSuite, SystemPart
 from raftchaos.faults.results.service_map import DependencyKind
 from raftchaos.onboarding.http_request import Json
+from raftchaos.reports.fixes import AUDIT_EXAMPLE
 from raftchaos.reports.text import count_of, format_count
 from raftchaos.suites.planning.comparison import Omission
 from raftchaos.suites.planning.left_out_events import LeftOut
+from raftchaos.suites.planning.suite_cells import service_plans
 from raftchaos.suites.planning.suite_file import as_list
+from raftchaos.suites.planning.unread_fronts import find_unread_fronts
 
 _MAX_LISTED_SERVICES: Final = 12
 _LEFT_OUT_SERVICES: Final[Mapping[str, str]] = {
@@ -300,27 +303,27 @@ def _names(names: Iterable[str]) -> str:
     return format_names(list(dict.fromkeys(names)))
 
 
-def _evidence_notes(result: SuiteResult, services: Set[str], watch: Watch) -> Iterator[str]:
-    system = watch.system
-    pairs = [
-        (settings, system.services[name])
-        for settings in result.suite.plan.services or ()
-        if (name := system.full_name(settings.name)) in services and name in system.services
-    ]
-    if servers := [seen.name for settings, seen in pairs if seen.listens and settings.application is None]:
-        yield (
-            f"only their own traffic judges {format_names(servers)}. If a service has little, or its clients use TLS, "
-            f"repeat this with --url {servers[0]}=URL"
-        )
-    if balanced := [
-        seen.name for each, seen in pairs if each.application and not each.instance and len(seen.nodes) > 1
-    ]:
+def _evidence_notes(result: SuiteResult, services: Set[str], watch: Watch) -> Iterator[str | None]:
+    all_plans = service_plans(result.suite.plan, watch.system, watch.environments)
+    plans = [plan for plan in all_plans if plan.service.name in services]
+    fronts = find_unread_fronts(plans, watch.service_map)
+    yield front_note(fronts, "--url URL")
+    unread = {front.service for front in fronts}
+    unrequested = (
+        plan.service for plan in plans if not (plan.has_application or plan.shared_requests.of_callers.probes)
+    )
+    has_url = any(not check.is_audit for check in result.suite.plan.checks)
+    if not has_url and (servers := [each.name for each in unrequested if each.listens and each.name not in unread]):
+        yield f"only the system's own traffic judges {format_names(servers)}. If there is little, add --url URL"
+    with_pages = (plan.service for plan in plans if plan.has_application and plan.instance_parameters is None)
+    if balanced := [each.name for each in with_pages if len(each.nodes) > 1]:
         yield f"a load balancer may hide errors of {format_names(balanced)}. Give it `instance: {{url: LOOPBACK_URL}}`"
-    if workers := [seen.name for settings, seen in pairs if not seen.listens and settings.audit is None]:
-        yield (
-            f"lost jobs go unnoticed in {format_names(workers)}. To look for them, repeat this with "
-            f"{AUDIT_EXAMPLE.replace('worker=', f'{workers[0]}=')}"
-        )
+    if workers := [plan.service.name for plan in plans if not (plan.service.listens or plan.callers or plan.has_audit)]:
+        yield f"lost jobs go unnoticed in {format_names(workers)}. To look for them, repeat this with {AUDIT_EXAMPLE}"
+    if any(check.is_audit for check in result.suite.plan.checks) and result.spec.get(
+        "checks"
+    ) != result.spec_before.get("checks"):
+        yield "an audit queues a job each second unless it has `jobsPerSecond`, and nothing deletes their results"
 
 
 def _discovery_notes(services: Set[str], watch: Watch) -> Iterator[str]:

@@ -54,6 +54,8 @@ class ApplicationInput(NamedTuple):
     headers: Mapping[str, str] = {}
     """The headers of all requests."""
     login: FormCredentials | None = None
+    ca_file: Path | None = None
+    """The CAs to trust instead of the system's."""
 
 
 class RequestAttempt(NamedTuple):
@@ -68,6 +70,8 @@ class RequestAttempt(NamedTuple):
     """The usual response time."""
     sent: HttpRequest | None = None
     """A read as it was sent, with the headers and cookies of its session. None for a write, or without a response."""
+    error: Unreachable | None = None
+    """The reason why there was no response."""
 
     @property
     def needs_login(self) -> bool:
@@ -102,7 +106,7 @@ async def draft_application(name: str, given: ApplicationInput, criteria: Health
     if given.login is not None:
         _check_transport(origin)
     secrets = Secrets()
-    async with contextlib.aclosing(Browser(origin)) as browser:
+    async with contextlib.aclosing(Browser(origin, given.ca_file)) as browser:
         given = await _prefer_basic_authentication(browser, given)
         requests = [_without_replaced_headers(request, given) for request in given.requests]
         session = None if given.login is None else await log_in(browser, given.login, requests, given.headers, secrets)
@@ -122,7 +126,11 @@ async def draft_application(name: str, given: ApplicationInput, criteria: Health
         headers |= _extract_common_headers(entries)
     if secrets.values:
         _check_transport(origin)
-    optional_fields = {"headers": headers, "login": session.steps if session else None}
+    optional_fields = {
+        "caFile": given.ca_file and str(given.ca_file),
+        "headers": headers,
+        "login": session.steps if session else None,
+    }
     spec = {
         "baseUrl": origin,
         **{key: value for key, value in optional_fields.items() if value},
@@ -251,9 +259,9 @@ async def _try_request(
             correlated = CorrelatedRequest([describe_request(request, secrets)], request)
             visit = Visit(visit.destination, visit.destination)
         times = [(await browser.send(current_request)).milliseconds for _ in range(_SAMPLE_COUNT)]
-    except Unreachable:
+    except Unreachable as error:
         # The application may not be running yet. The check of the written documents reports the reason.
-        return RequestAttempt(request, correlated.steps, None)
+        return RequestAttempt(request, correlated.steps, None, error=error)
     sent = current_request._replace(headers={**browser.cookie_header(current_request.url), **current_request.headers})
     return RequestAttempt(request, correlated.steps, visit, statistics.median(times), sent)
 
@@ -261,19 +269,22 @@ async def _try_request(
 async def while_reading[T](drafts: Sequence[ApplicationDraft], discovery: Awaitable[T]) -> T:
     """Await a discovery, and send the applications' reads meanwhile: an idle service may have no connection at all."""
     task = asyncio.ensure_future(discovery)
-    reads_by_draft = [[trial.sent for trial in draft.trials if trial.sent is not None] for draft in drafts]
-    while any(reads_by_draft) and not task.done():
-        for reads in filter(None, reads_by_draft):
-            await _repeat_reads(reads)
+    reading_drafts = [draft for draft in drafts if any(trial.sent is not None for trial in draft.trials)]
+    while reading_drafts and not task.done():
+        for draft in reading_drafts:
+            await _repeat_reads(draft)
         await asyncio.wait([task], timeout=1)
     return await task
 
 
-async def _repeat_reads(reads: Sequence[HttpRequest]) -> None:
+async def _repeat_reads(draft: ApplicationDraft) -> None:
     """Send reads once more, so that the service calls its dependencies. Raises `Unreachable` if it does not respond."""
-    async with contextlib.aclosing(Browser(reads[0].origin)) as browser:
-        for request in reads:
-            await browser.send(request)
+    spec = draft.document["spec"]
+    ca_file = Path(spec["caFile"]) if "caFile" in spec else None
+    async with contextlib.aclosing(Browser(spec["baseUrl"], ca_file)) as browser:
+        for trial in draft.trials:
+            if trial.sent is not None:
+                await browser.send(trial.sent)
 
 
 def _check_logged_in(trials: Iterable[RequestAttempt]) -> None:

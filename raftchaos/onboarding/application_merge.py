@@ -27,6 +27,7 @@ def merge_applications(
             hint="to replace the earlier requests, delete the service's `application`",
         )
     merged = _with_fields_of(earlier, tried, ("headers", "login")) if renews_login else dict(earlier)
+    merged = _with_fields_of(merged, tried, ["caFile"])
     common_headers = merged.get("headers") or {}
     requests = list(earlier["requests"])
     # Requests may differ only in their bodies, so each earlier one is matched once.

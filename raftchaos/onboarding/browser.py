@@ -3,6 +3,7 @@
 import re
 import time
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
@@ -11,7 +12,7 @@ from yarl import URL
 
 from raftchaos.common import limits
 from raftchaos.common.errors import Unreachable
-from raftchaos.common.network.client_tls import system_context
+from raftchaos.common.network.client_tls import system_context, verifying_context
 from raftchaos.common.network.http_client import describe_request_error, http_session
 from raftchaos.onboarding.html_forms import HtmlPage
 from raftchaos.onboarding.http_request import HttpRequest, origin_of, resolve_link
@@ -79,15 +80,20 @@ class Visit(NamedTuple):
         return self.destination.html.login_form is not None and not _LOGIN_PATH.search(requested_path)
 
 
+class UntrustedCertificate(Unreachable):
+    """The server's certificate was rejected, which is what a private CA leads to."""
+
+
 class Browser:
     """A client for one origin. Create it inside the event loop, and close it afterward."""
 
-    def __init__(self, origin: str) -> None:
+    def __init__(self, origin: str, ca_file: Path | None = None) -> None:
+        tls = system_context() if ca_file is None else verifying_context(ca_file)
         self._origin = origin
         # Like a browser, the jar accepts cookies from IP addresses, and sends secure cookies to a local server.
         self._cookie_jar = aiohttp.CookieJar(unsafe=True, quote_cookie=False, treat_as_secure_origin=origin)
         self._session = http_session(
-            connector=aiohttp.TCPConnector(ssl=system_context(), force_close=True),
+            connector=aiohttp.TCPConnector(ssl=tls, force_close=True),
             cookie_jar=self._cookie_jar,
             headers=_DEFAULT_HEADERS,
             timeout=aiohttp.ClientTimeout(total=_TIMEOUT_SECONDS),
@@ -121,10 +127,10 @@ class Browser:
         except (aiohttp.ClientError, OSError, ValueError) as error:
             is_timeout = isinstance(error, TimeoutError)
             reason = f"no response within {_TIMEOUT_SECONDS:g} s" if is_timeout else describe_request_error(error)
-            raise Unreachable(
-                f"{request.method} {self._origin}{urlsplit(request.url).path} failed: {reason}",
-                hint="start the application, or correct the URL",
-            ) from None
+            message = f"{request.method} {self._origin}{urlsplit(request.url).path} failed: {reason}"
+            if isinstance(error, aiohttp.ClientConnectorCertificateError):
+                raise UntrustedCertificate(message, hint="if its CA is private, add --ca-file FILE") from None
+            raise Unreachable(message, hint="start the application, or correct the URL") from None
         milliseconds = 1000 * (time.monotonic() - started_at)
         return Page(request.url, response.status, response.headers, body.decode(errors="replace"), milliseconds)
 

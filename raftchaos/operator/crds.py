@@ -120,6 +120,7 @@ def _keep_suite_as_written(fields: Json) -> None:
     """Change the schemas of a suite's fields so that the API server neither adds to its plan nor drops from it."""
     # A default also appears in the resources that were stored before it, whose signatures would then be invalid.
     del fields["maxResultAgeDays"]["default"]
+    fields["checks"]["items"] = to_structural_schema({"type": "object"}, {})
     service = fields["services"]["additionalProperties"]
     service["nullable"] = True  # A name without options would be dropped.
     for name in _REQUEST_FIELDS:

@@ -30,6 +30,7 @@ from tests.support.fakes.fake_peer import ServedPeers
 from tests.support.init_projects import Cluster
 from tests.support.service_maps import map_of_links
 from tests.support.services.order_service import API_TOKEN, PASSWORD, USER, order_service
+from tests.support.tls.server_certificates import write_certificate
 
 COMMANDS: Final = {"init": init.command, "export": dashboards.export_command}
 SCAN: Final = "init --force --url ORIGIN/login"
@@ -42,6 +43,7 @@ APPLICATION_EXAMPLES: Final = [
     f"--header 'Authorization: Bearer {API_TOKEN}'",
     f"--user {USER}",
     f"--login /login --user {USER}",
+    "--ca-file ca.pem",
     "--status 2xx",
     "--max-latency-ms 700",
 ]
@@ -62,6 +64,8 @@ INIT_EXAMPLES: Final = [
     (SERVICE, "--dns-name db db.example"),
     (SERVICE, f"--audit {AUDIT}"),
     (ALL, "--url shop=ORIGIN/login"),
+    (ALL, "--url ORIGIN/login"),
+    (ALL, f"--audit {AUDIT}"),
     (ALL, "--optional db"),
     (ALL, "--optional shop=db"),
     (ALL, f"--audit shop={AUDIT}"),
@@ -135,6 +139,7 @@ def project(raftchaos: Callable[..., CliResult], monkeypatch: pytest.MonkeyPatch
         raise Refused(SCAN_BEGAN)
 
     monkeypatch.chdir(tmp_path)
+    Path(write_certificate(tmp_path)[0]).rename("ca.pem")
     monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     monkeypatch.setenv(PASSWORD_VARIABLE, PASSWORD)
     monkeypatch.setattr(portability, "tcp_connections", list)
