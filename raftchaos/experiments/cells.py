@@ -251,9 +251,11 @@ class CellJudgment(ApiObject, frozen=True, kw_only=True):
     restarts: int = 0
     """How often a process of the service exited and was replaced."""
     requests: RequestCounts | None = None
-    """The requests of real clients since the first fault, or those of the experiment if more of them were bad."""
+    """The requests since the first fault, as near to the users as they could be read."""
     are_own_requests: bool = False
     """Whether `requests` are those of the experiment."""
+    counted_at: str | None = None
+    """The service that got the `requests` of real clients: the tested one, or its outermost caller."""
     observed_harm: Harm | None = None
     """The harm that the `service` probe saw under the faults, if that has failed the experiment."""
     has_unchecked_work: bool = False

@@ -26,6 +26,7 @@ conditions that the service broke. The label names the worst harm, so the first 
 `MatrixCell.status` and `MatrixCell.harm` in `raftchaos.experiments.cells` derive the color and the label's harm.
 
 - `judge` has the rules. Start reading here.
+- `user_harm` chooses the watcher whose requests a cell counts.
 - `evidence` reads the facts for them from the task's report.
 - `grounds` chooses the reasons and the cause that the cell keeps, which `raftchaos.suites.report.cell_text` words.
 - `judged_cell` is the result, and its stored form. `compact` is the form in which it is kept for good.

@@ -52,6 +52,8 @@ class _Result(Record, frozen=True, array_like=True):
     outage_seconds: float | None
     figures: StoredFigures | None
     weakening: _Weakening | None
+    counting_caller: str | None = None
+    """The `counted_at`, unless that is the tested service."""
 
 
 class _Cell(Record, frozen=True, array_like=True):
@@ -135,6 +137,7 @@ def _result_of(judgment: CellJudgment) -> _Result:
         restarts=judgment.restarts,
         requests=None if judgment.requests is None else astuple(judgment.requests),
         are_own_requests=judgment.are_own_requests,
+        counting_caller=None if judgment.counted_at == judgment.position.service else judgment.counted_at,
         observed_harm=judgment.observed_harm,
         has_unchecked_work=judgment.has_unchecked_work,
         outage_seconds=judgment.outage_seconds,
@@ -152,6 +155,7 @@ def _judgment_of(result: _Result, position: CellPosition, experiment: str, task:
             is_confirmed=weaker.is_confirmed,
             is_new=weaker.is_new,
         )
+    has_real_requests = result.requests is not None and not result.are_own_requests
     return CellJudgment(
         position=position,
         experiment=experiment,
@@ -164,6 +168,7 @@ def _judgment_of(result: _Result, position: CellPosition, experiment: str, task:
         restarts=result.restarts,
         requests=None if result.requests is None else RequestCounts(*result.requests),
         are_own_requests=result.are_own_requests,
+        counted_at=result.counting_caller or (position.service if has_real_requests else None),
         observed_harm=result.observed_harm,
         has_unchecked_work=result.has_unchecked_work,
         outage_seconds=result.outage_seconds,

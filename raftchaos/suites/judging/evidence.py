@@ -13,20 +13,20 @@ from raftchaos.experiments.cells import (
     CellPosition,
     FaultKind,
 )
-from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.redirect import RedirectErrorsIgnored
 from raftchaos.experiments.reasons.service import ServiceResult
 from raftchaos.experiments.resolved import AssertionKind
-from raftchaos.measurements.probe_failures import ProbeFailure, SequenceFailed, SlowResponse
 from raftchaos.probes.catalog import probe_traits
 from raftchaos.probes.catalog.base import EvidenceSource
 from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.suites.judging.compact import shown_figures
+from raftchaos.suites.judging.user_harm import UserHarm
 from raftchaos.verdicts.evaluation.active_intervals import merge_intervals
 from raftchaos.verdicts.evaluation.recovery import CONFIRMATION_SECONDS
 from raftchaos.verdicts.results.report import ReportedProbe, TaskReport
 from raftchaos.verdicts.results.tasks import ObservedService
 from raftchaos.verdicts.results.timeline import ProbeState
+from raftchaos.verdicts.task_records.watchers import is_slow
 
 _LOG_DELAY_SECONDS: Final = 1
 """The time by which a fault that ran in full may look shorter in the log."""
@@ -87,11 +87,7 @@ def _first_fault_ms(report: TaskReport) -> int:
 def was_only_slow(report: TaskReport) -> bool:
     """Return whether checks failed, and all of them got the right response too late."""
     failures = [reported.failure for probe in report.probes for reported in probe.failures]
-    return bool(failures) and all(map(_is_slow, failures))
-
-
-def _is_slow(failure: ProbeFailure) -> bool:
-    return isinstance(failure.cause if isinstance(failure, SequenceFailed) else failure, SlowResponse)
+    return bool(failures) and all(map(is_slow, failures))
 
 
 def has_unchecked_work(position: CellPosition, report: TaskReport, outcome: CellOutcome) -> bool:
@@ -107,38 +103,10 @@ def has_unchecked_work(position: CellPosition, report: TaskReport, outcome: Cell
     return observed.has_unchecked_work or observed.result is ServiceResult.RESUMED
 
 
-def count_requests(report: TaskReport) -> tuple[RequestCounts | None, bool]:
-    """Return the counts of the real clients or, with True, of the experiment's own requests if those show more harm.
-
-    The `service` probe cannot read TLS. In plain HTTP it also sees the experiment's requests, so a sum would be wrong.
-    """
-    own_requests = RequestCounts()
-    for client in report.clients:
-        for period, totals in client.periods.items():
-            if client.request and period != "before":
-                late = sum(kind.count for kind in totals.most_frequent_failures if _is_slow(kind.failure))
-                own_requests = own_requests.plus(RequestCounts(totals.requests, totals.failed - late, late))
-    ignored = sum(reason.facts["atEnd"] for reason in report.task.reasons if reason.is_of(RedirectErrorsIgnored))
-    own_requests = replace(own_requests, failed=max(0, own_requests.failed - ignored))
-    observed = observed_service(report)
-    seen_requests = observed.requests if observed else None
-    if own_requests.total and (seen_requests is None or own_requests.bad > seen_requests.bad):
-        return own_requests, True
-    return seen_requests, False
-
-
-def measure_figures(summary: FinishedTask, report: TaskReport, requests: RequestCounts | None) -> CellFigures | None:
-    """Return what the faults have cost, or None if nothing was measured. `requests` are those of `count_requests`."""
-    waits_ms = [summary.evaluation.service_wait_ms]
-    for client in report.clients:
-        if client.request:  # Only percentiles are kept of the experiment's own requests, of which there are few.
-            exposed = (totals for period, totals in client.periods.items() if period != "before")
-            waits_ms += [round(totals.p99) for totals in exposed if totals.p99 is not None]
-    figures = StoredFigures(
-        longest_wait_ms=max((wait_ms for wait_ms in waits_ms if wait_ms is not None), default=None),
-        recovery_ms=summary.evaluation.time_to_recovery_ms,
-    )
-    if requests is not None:
+def measure_figures(summary: FinishedTask, report: TaskReport, harm: UserHarm) -> CellFigures | None:
+    """Return what the faults have cost, or None if nothing was measured."""
+    figures = StoredFigures(longest_wait_ms=harm.longest_wait_ms, recovery_ms=summary.evaluation.time_to_recovery_ms)
+    if (requests := harm.requests) is not None:
         counted_ms = max(summary.ended_ms - _first_fault_ms(report), 0)
         figures = replace(figures, failed_requests=requests.failed, requests=requests.total, counted_ms=counted_ms)
     return None if figures == StoredFigures() else shown_figures(figures)

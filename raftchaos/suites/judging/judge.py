@@ -34,6 +34,7 @@ from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.suites.judging import evidence
 from raftchaos.suites.judging.grounds import gather_grounds
 from raftchaos.suites.judging.judged_cell import JudgedCell
+from raftchaos.suites.judging.user_harm import measure_harm
 from raftchaos.verdicts.results.report import TaskReport
 
 _OUTCOMES: Final = {
@@ -83,7 +84,7 @@ def judge_cell(position: CellPosition, summary: FinishedTask, report: TaskReport
     else:
         outcome, finding = _judge_undecided(report)
     observed = evidence.observed_service(report)
-    requests, are_own_requests = evidence.count_requests(report)
+    harm = measure_harm(position.service, summary, report)
     judgment = CellJudgment(
         position=position,
         experiment=task.name,
@@ -94,12 +95,13 @@ def judge_cell(position: CellPosition, summary: FinishedTask, report: TaskReport
         nodes=evidence.nodes_of_service(report),
         has_redirect_errors=evidence.has_redirect_errors(report),
         restarts=observed.restarts if observed else 0,
-        requests=requests,
-        are_own_requests=are_own_requests,
+        requests=harm.requests,
+        are_own_requests=harm.are_own_requests,
+        counted_at=harm.service,
         observed_harm=_OBSERVED_HARMS.get(observed.cause) if observed and observed.is_failure else None,
         has_unchecked_work=evidence.has_unchecked_work(position, report, outcome),
         outage_seconds=evidence.outage_seconds(position, report),
-        figures=evidence.measure_figures(summary, report, requests),
+        figures=evidence.measure_figures(summary, report, harm),
     )
     return JudgedCell(judgment, gather_grounds(summary, report, outcome))
 

@@ -186,7 +186,9 @@ def remark_on(cell: MatrixCell, *, is_planned: bool = False) -> Remark | None:
     if explanation is not None:
         outcome += f": {explanation}"
     is_broken = cell.outcome is CellOutcome.NOT_RECOVERED
-    sentences = (f"{outcome}.", describe_requests(cell.requests, is_broken=is_broken, are_own=cell.are_own_requests))
+    caller = None if cell.counted_at == cell.position.service else cell.counted_at
+    requests = describe_requests(cell.requests, is_broken=is_broken, are_own=cell.are_own_requests, caller=caller)
+    sentences = (f"{outcome}.", requests)
     return Remark(cell_subject(cell.position), " ".join(filter(None, sentences)), advice)
 
 

@@ -31,20 +31,25 @@ def _watched_service(finding: WatcherFinding) -> str:
     return f"the caller {name}" if finding.is_caller else f"another instance of {name}"
 
 
-def describe_requests(requests: RequestCounts | None, *, is_broken: bool, are_own: bool = False) -> str | None:
+def describe_requests(
+    requests: RequestCounts | None, *, is_broken: bool, are_own: bool = False, caller: str | None = None
+) -> str | None:
     """Return a sentence on the failed and late requests. That there were none is news only if the service is broken.
 
     `are_own` says that the experiment has sent them. They are fewer than those which a finding counts.
+    `caller` is the service in front at which they were counted, if any.
     """
     if requests is None or not requests.total:
         return None
     if not requests.bad:
         unaffected = f"Its {count_of(requests.total, 'request')} since the first fault showed no harm"
-        return f"{unaffected}, so look at its background work." if is_broken and not are_own else None
+        return f"{unaffected}, so look at its background work." if is_broken and not (are_own or caller) else None
     clauses = [f"{format_count(requests.failed)} failed"] if requests.failed else []
     if requests.late:
         clauses.append(f"{format_count(requests.late)} {'was' if requests.late == 1 else 'were'} late")
     sender = " that the experiment itself sent" if are_own else ""
+    if caller is not None:
+        sender = f" to {_printable(caller)}"
     return f"Of {count_of(requests.total, 'request')}{sender} since the first fault, {' and '.join(clauses)}."
 
 

@@ -47,8 +47,9 @@ from raftchaos.suites.report import formats, labels, matrix_text
 from raftchaos.suites.report.history_text import history_notes
 from raftchaos.verdicts.assembly.task_views import reason_view
 from raftchaos.verdicts.report.junit import experiment_suite
-from raftchaos.verdicts.results.report import ProbeState, TaskReport
+from raftchaos.verdicts.results.report import TaskReport
 from raftchaos.verdicts.results.tasks import AssertionOutcome, ObservedService
+from raftchaos.verdicts.results.timeline import ProbeState
 from raftchaos.verdicts.wording.service_sentences import advise_on_miss
 from tests.support.report.dependency_reports import Check, database_report
 from tests.support.report.judged_cells import observed_service, shown_cell

@@ -89,6 +89,7 @@ def test_the_compact_form_loses_only_the_grounds() -> None:
         restarts=2,
         requests=RequestCounts(200, 37, 5),
         are_own_requests=True,
+        counted_at="front",
         has_unchecked_work=True,
         outage_seconds=65.0,
     )

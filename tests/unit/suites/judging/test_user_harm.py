@@ -2,10 +2,14 @@
 
 from msgspec.structs import replace
 
+from raftchaos.experiments.cells import CellPosition, FaultKind
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.measurements.probe_failures import UnexpectedStatus
 from raftchaos.probes.spec.resolved import ResolvedProbe, SourcePolicy
+from raftchaos.suites.judging.compact import decode_judgment, encode_judgment
+from raftchaos.suites.judging.judge import judge_cell
 from raftchaos.suites.judging.user_harm import UserHarm, measure_harm
+from raftchaos.verdicts.wording.service_sentences import describe_requests
 from tests.support.report.watched_reports import CHECK, Script, checks, serves, service_probe, watched_report
 
 POOL = (service_probe("pool", "db"), serves(server_errors=10, slowest_ms=900))
@@ -53,6 +57,15 @@ def test_a_service_without_callers_counts_all_of_its_instances() -> None:
 def test_services_that_call_each_other_still_have_counts() -> None:
     cycle = (service_probe("shop", "front", "caller"), serves())
     assert harm(POOL, (SHOP, serves()), (FRONT, serves()), cycle).requests is not None
+
+
+def test_a_stored_cell_says_where_its_requests_were_counted() -> None:
+    position = CellPosition("pool", "db", FaultKind.DOWN)
+    for callers, service in (((), "pool"), (((SHOP, serves(server_errors=1)),), "shop")):
+        cell = decode_judgment(encode_judgment(judge_cell(position, *watched_report(POOL, *callers)).judgment))
+        assert cell.counted_at == service
+    text = describe_requests(cell.requests, is_broken=False, caller=cell.counted_at)
+    assert text == "Of 120 requests to shop since the first fault, 10 failed."
 
 
 def test_nothing_is_counted_where_nothing_was_read() -> None:
