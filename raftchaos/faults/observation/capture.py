@@ -19,6 +19,7 @@ from raftchaos.faults.netstack import netlink, netns, nftables
 from raftchaos.faults.netstack.netns import CommandError, NetNamespace
 from raftchaos.faults.rules.observation_rules import WatchedSockets, render_rules
 from raftchaos.faults.rules.ruleset import TABLE_PREFIX
+from raftchaos.probes.results.service_activity import LinkRole
 from raftchaos.probes.service.ipc import MAX_DATAGRAM_BYTES, ReportRequest, TrafficReport
 
 _START_TIMEOUT_SECONDS: Final = 20.0
@@ -53,6 +54,9 @@ class PacketCapture:
         self.sockets: WatchedSockets | None = None
         """The sockets whose packets are being copied, or None until `watch` has installed the first rules."""
         self._table: socket.socket | None = None
+        self._http2_ports: frozenset[int] = frozenset()
+        """The ports on which clients were seen to use HTTP/2. Their packets are copied whole."""
+        self._has_outdated_rules = False
         self._group = secrets.choice(_LOG_GROUPS)
         self._has_started = False
         self._start_deadline = time.monotonic() + _START_TIMEOUT_SECONDS
@@ -76,12 +80,14 @@ class PacketCapture:
 
     def watch(self, sockets: WatchedSockets) -> None:
         """Copy the packets of these sockets from now on. The call has no effect while the process is starting."""
-        if sockets == self.sockets or not self._check_started():
+        if (sockets == self.sockets and not self._has_outdated_rules) or not self._check_started():
             return
         name = f"{TABLE_PREFIX}observer_{secrets.token_hex(4)}"
         # The tables overlap, so that no packet is missed. A second copy is taken for a retransmission.
         previous_table = self._table
-        self._table = nftables.install_owned_table(self.namespace, render_rules(name, sockets, self._group))
+        rules = render_rules(name, sockets, self._group, self._http2_ports)
+        self._table = nftables.install_owned_table(self.namespace, rules)
+        self._has_outdated_rules = False
         self.sockets = sockets
         if previous_table is not None:
             previous_table.close()
@@ -93,11 +99,17 @@ class PacketCapture:
         self._channel.settimeout(_REPORT_TIMEOUT_SECONDS)
         try:
             self._channel.send(pack(request))
-            return self._receive()
+            report = self._receive()
         except TimeoutError:
             raise CommandError("the process that counts its packets does not respond") from None
         except ConnectionError:
             raise CommandError("the process that counts its packets has exited") from None
+        # The process reads untrusted input, so its word counts only for the ports on which the instance listens.
+        http2_ports = {link.port for link in report.links if link.is_http2 and link.role is LinkRole.CLIENTS}
+        if new_ports := (http2_ports & request.listening_ports) - self._http2_ports:
+            self._http2_ports |= new_ports
+            self._has_outdated_rules = True
+        return report
 
     def close(self) -> None:
         """Delete the rules, and end the process."""

@@ -4,6 +4,7 @@ The rules come before all others for what the instance sends, and after all othe
 see the addresses that it dials, what it sends into a fault, and only what a fault lets through. They change no packet.
 """
 
+from collections.abc import Set
 from dataclasses import dataclass
 from typing import Final
 
@@ -16,12 +17,14 @@ from raftchaos.faults.traffic import SocketOwner
 
 _FIRST_PRIORITY: Final = -1_000
 _LAST_PRIORITY: Final = 1_000
-_HEADER_BYTES: Final = 60
-"""Enough for the headers of IPv6 and TCP. No more is copied of the instance's own calls."""
+_CALL_BYTES: Final = {"ipv4": 61, "ipv6": 81}
+"""The headers of IP and TCP, and the nine bytes that show HTTP/2. No more is copied of the instance's own calls."""
 _REQUEST_LINE_BYTES: Final = 240
-"""Enough for the headers and the beginning of a path. No more is copied of what its clients send."""
+"""Enough for the headers and the beginning of a path. No more is copied of a client's packet, except in HTTP/2."""
 _RESPONSE_HEAD_BYTES: Final = 1_500
 """Enough for the header fields of most answers, which say where the answer ends."""
+_WHOLE_PACKET_BYTES: Final = 65_535
+"""A segment of HTTP/2 has the frames of many calls, and the status of a gRPC call comes after its messages."""
 _MAX_EMPTY_SEGMENT_BYTES: Final = 100
 """A longer packet has data, even with IPv6 and all options of TCP."""
 _IS_EVENT: Final = "tcp flags & (syn | fin | rst | psh) != 0"
@@ -38,12 +41,23 @@ class WatchedSockets:
     listeners: frozenset[Endpoint]
 
 
-def render_rules(table: str, sockets: WatchedSockets, log_group: int) -> str:
+def render_rules(table: str, sockets: WatchedSockets, log_group: int, http2_ports: Set[int]) -> str:
     """Return the `nft -f` script for a table that copies the segments of these sockets."""
     builder = NftScriptBuilder(table, "observer")
-    requested = builder.add_chain("requested", _client_rules(log_group, _REQUEST_LINE_BYTES))
-    served = builder.add_chain("served", _client_rules(log_group, _RESPONSE_HEAD_BYTES))
-    called = builder.add_chain("called", [f"{_IS_EVENT} log group {log_group} snaplen {_HEADER_BYTES}"])
+    request_rules = _client_rules(log_group, _REQUEST_LINE_BYTES)
+    response_rules = _client_rules(log_group, _RESPONSE_HEAD_BYTES)
+    if http2_ports:
+        whole = builder.add_chain("whole", _client_rules(log_group, _WHOLE_PACKET_BYTES))
+        ports = ", ".join(map(str, sorted(http2_ports)))
+        request_rules.insert(0, f"tcp dport {{ {ports} }} goto {whole}")
+        response_rules.insert(0, f"tcp sport {{ {ports} }} goto {whole}")
+    requested = builder.add_chain("requested", request_rules)
+    served = builder.add_chain("served", response_rules)
+    call_rules = [
+        f"meta nfproto {family} {_IS_EVENT} log group {log_group} snaplen {copied_bytes}"
+        for family, copied_bytes in _CALL_BYTES.items()
+    ]
+    called = builder.add_chain("called", call_rules)
     # As for a fault, what crosses the loopback of a container or a pod stays within the service.
     leaves, enters = ('oifname != "lo" ', 'iifname != "lo" ') if sockets.owner is None else ("", "")
     # The stray SYNs of a fault would look like the instance's own attempts to connect.

@@ -50,12 +50,15 @@ def smallest_size(class_number: int) -> int:
 
 
 class RouteActivity(Record, frozen=True, array_like=True, gc=False):
-    """The plain HTTP requests for one route that ended in this second, or were still unanswered at its end."""
+    """The HTTP requests or gRPC calls for one route that ended in this second, or were unanswered at its end."""
 
     route: str
-    """The method and the template of the path, without a query, such as `GET /items/{id}`."""
+    """The method and the template of the path, without a query, such as `GET /items/{id}`.
+
+    Requests whose paths cannot be read on every connection are all `a call to port 50051`.
+    """
     good: Count = 0
-    """The number of answers with a status below 500."""
+    """The number of answers with a status below 500. A status of gRPC counts as its equivalent in HTTP."""
     server_errors: Count = 0
     """The number of answers with a status of 500 or more."""
     cut_off: Count = 0
@@ -81,7 +84,10 @@ class RouteActivity(Record, frozen=True, array_like=True, gc=False):
     with_prompt_calls: Count = 0
     """For how many of `with_calls` the first call came within `PROMPT_CALL_MS`. Waiting for a thread delays it."""
     unverified: Count = 0
-    """The number of `good` answers whose connection has ended, and that were not seen to be complete."""
+    """The number of `good` answers that ended without being seen to be complete, or whose status is unknown.
+
+    An old connection of HTTP/2 can hide a status. If that is known not to be 200 or OK, the answer is also `declined`.
+    """
     body_sizes: tuple[tuple[Count, Count], ...] = ()
     """The size class and the number of the successful responses whose bodies were measured in this second."""
 
@@ -135,7 +141,7 @@ class LinkActivity(Record, frozen=True, array_like=True, gc=False):
     unacknowledged_ms: Count = 0
     """The longest time for which one of them has had sent data that the other end has not acknowledged."""
     is_http: bool = False
-    """For `LinkRole.CLIENTS`, whether the port speaks plain HTTP, so that its requests appear among the routes."""
+    """For `LinkRole.CLIENTS`, whether the port speaks HTTP without TLS, so that its requests are among the routes."""
     longest_wait_ms: Count = 0
     """The longest wait for a server that ended in this second, with a reply or by closing a new connection."""
     abandoned_wait_ms: Count = 0

@@ -4,6 +4,7 @@
 - `traffic` follows the connections, and counts their messages. It gives each connection of a client to a `reader`,
   which `recognition` chooses.
 - `http1` reads HTTP/1, and `responses` tells whether its answers are complete.
+- `http2` reads HTTP/2, with `frames`, `header_table` and `grpc_calls`.
 - `turns` times the exchanges of any other protocol, and those under TLS.
 - `ledger` counts the requests that the readers find, and `routes` names them.
 - `ipc` has the messages between the process and the peer, and `__main__` is its entry point.

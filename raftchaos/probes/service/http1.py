@@ -4,6 +4,7 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
+from raftchaos.probes.service.http2 import Http2Reader
 from raftchaos.probes.service.ledger import (
     HALF_CLOSE_SECONDS,
     Ending,
@@ -14,13 +15,15 @@ from raftchaos.probes.service.ledger import (
 )
 from raftchaos.probes.service.reader import Reader, ServedPort
 from raftchaos.probes.service.responses import Completeness, Response
+from raftchaos.probes.service.routes import METHODS, PATH
 from raftchaos.probes.service.turns import TurnReader
 
-REQUEST_LINE: Final = re.compile(rb"(GET|HEAD|POST|PUT|PATCH|DELETE|OPTIONS) (?:https?://[^/ ]*)?(/[^ ?#;\r\n]*)")
+REQUEST_LINE: Final = re.compile(rb"(%b) (?:https?://[^/ ]*)?(%b)" % (b"|".join(METHODS), PATH.pattern))
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] (101|[2-9][0-9][0-9])")
 """The beginning of a final answer. Interim ones, such as 100 Continue, do not match."""
 _VERSION: Final = b"HTTP/1."
 _SWITCHING_PROTOCOLS: Final = b"101"
+_UPGRADE_TO_HTTP2: Final = re.compile(rb"\nupgrade:[ \t]*h2c\b.*?\r\n\r\n", re.IGNORECASE | re.DOTALL)
 _STATUSES_WITHOUT_BODY: Final = (b"204", b"304")
 
 
@@ -64,10 +67,10 @@ class Http1Reader(Reader):
                 status = status_line[1]
                 port.is_http = True
                 self._request = None
+                if status == _SWITCHING_PROTOCOLS:
+                    return self._switch_protocols(request, size, data, now)
                 ending = ending_of_status(status)
                 counts = port.requests.end(request, ending, now)
-                if status == _SWITCHING_PROTOCOLS:
-                    return Reader()
                 if not (self._is_head or status in _STATUSES_WITHOUT_BODY or ending is Ending.SERVER_ERROR):
                     self._answer = _Answer(request.route, ending, counts, Response(), has_whole_page(status))
             elif not port.is_http and not _VERSION.startswith(data[: len(_VERSION)]):
@@ -94,6 +97,17 @@ class Http1Reader(Reader):
         if self._request is not None:
             self._port.requests.forget(self._request)
             self._request = None
+
+    def _switch_protocols(self, request: Request, size: int, data: bytes, now: float) -> Reader:
+        upgrade = _UPGRADE_TO_HTTP2.search(data)
+        if upgrade is None or self._port.quota.connections <= 0:
+            self._port.has_missed_requests |= upgrade is not None
+            self._port.requests.end(request, Ending.SUCCESS, now)
+            return Reader()
+        reader = Http2Reader(self._port)
+        reader.adopt(request, has_page=not self._is_head)
+        frame_bytes = size - upgrade.end()
+        return reader.on_data(True, frame_bytes, frame_bytes, data[upgrade.end() :], now) if frame_bytes else reader
 
     def _end_answer(self, answer: _Answer, *, by_service: bool, is_reset: bool) -> None:
         """Check an answer whose connection ends. A client that leaves has either got all of it, or lost interest."""

@@ -1,9 +1,18 @@
 """The interface of the readers, each of which follows one connection of a client in one protocol."""
 
+from collections.abc import Hashable
 from dataclasses import dataclass, field
 
 from raftchaos.probes.service.ledger import RequestLedger
 from raftchaos.probes.service.routes import RouteNames
+
+
+@dataclass(slots=True)
+class Http2Quota:
+    """How many more connections and calls in HTTP/2 may be followed, on all ports together. It bounds the memory."""
+
+    connections: int = 4_000
+    calls: int = 50_000
 
 
 @dataclass(slots=True)
@@ -15,7 +24,13 @@ class ServedPort:
     route_names: RouteNames
     turns: RequestLedger
     """The exchanges that cannot be read."""
+    quota: Http2Quota
     is_http: bool = False
+    is_http2: bool = False
+    has_missed_requests: bool = False
+    """Whether requests could not be followed since the last report."""
+    short_methods: set[Hashable] = field(default_factory=set)
+    """The paths of the gRPC methods that were seen to finish."""
     has_tls: bool = False
     ticket_sizes: set[int] = field(default_factory=set)
     """The lengths of the records in which the service sends the session tickets of TLS 1.3."""
@@ -44,7 +59,7 @@ class Reader:
         return self
 
     def on_close(self, is_sent: bool, is_reset: bool, has_client_ended: bool, now: float) -> None:
-        """Handle a FIN or a reset. After one from the service, the reader gets nothing more."""
+        """Handle a FIN or a reset. After one from the service, the reader is forgotten."""
 
     def forget(self) -> None:
-        """Give up the pending requests without counting them, since their answers will not be seen."""
+        """Give up the pending requests without counting them, since the reader will get nothing more."""

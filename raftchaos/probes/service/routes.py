@@ -11,6 +11,10 @@ from typing import Final
 from raftchaos.probes.results.service_activity import MAX_ROUTES, OTHER_ROUTES
 from raftchaos.probes.service.route_words import NUMBERED_WORD, is_fixed_segment
 
+METHODS: Final = (b"GET", b"HEAD", b"POST", b"PUT", b"PATCH", b"DELETE", b"OPTIONS")
+PATH: Final = re.compile(rb"/[^ ?#;\r\n]*")
+"""The part of a request's target that a route is made from."""
+
 _MAX_SHOWN_LETTERS: Final = 2
 _PLACEHOLDER: Final = "{id}"
 _UNKNOWN_WORD: Final = re.compile(rb"[A-Za-z][a-z]{0,14}(?:[-_.][a-z]{1,15})?")
@@ -47,17 +51,18 @@ class RouteNames:
         if route is None:
             if len(self._cache) >= _MAX_CACHED_PATHS:
                 self._cache.clear()
-            route = self._cache[key] = self._admit(f"{method.decode()} {self._template(path) or '/'}")
+            route = self._cache[key] = self.admit(f"{method.decode()} {self._template(path) or '/'}")
         return route
+
+    def admit(self, route: str) -> str:
+        """Return a route, or `OTHER_ROUTES` if there is no room for it."""
+        if not self._is_full:
+            self._routes.add(route)
+        return route if route in self._routes else OTHER_ROUTES
 
     @property
     def _is_full(self) -> bool:
         return len(self._routes) >= MAX_ROUTES - 1  # One is left for `OTHER_ROUTES`.
-
-    def _admit(self, route: str) -> str:
-        if not self._is_full:
-            self._routes.add(route)
-        return route if route in self._routes else OTHER_ROUTES
 
     def _template(self, path: bytes) -> str:
         prefix = _API_PREFIX.match(path)

@@ -11,10 +11,11 @@ from itertools import islice
 from typing import Final
 
 from raftchaos.probes.results.service_activity import HANDSHAKE_MS, LinkActivity, LinkRole, MessageCount, RouteActivity
+from raftchaos.probes.service.frames import TELLING_START
 from raftchaos.probes.service.ipc import MAX_COUNTED_LINKS, ReportRequest, TrafficReport
 from raftchaos.probes.service.ledger import RequestLedger, cached_size_class
 from raftchaos.probes.service.packets import ACK, FIN, PSH, RST, SYN, ConnectionKey, Segment
-from raftchaos.probes.service.reader import Reader, ServedPort
+from raftchaos.probes.service.reader import Http2Quota, Reader, ServedPort
 from raftchaos.probes.service.recognition import UnknownProtocolReader
 from raftchaos.probes.service.routes import RouteNames
 
@@ -37,6 +38,8 @@ class _Link:
     port: int
     served: ServedPort | None = None
     """What the readers know about the port, for a link with clients."""
+    is_http2: bool = False
+    """For a link with a server, whether both ends of a connection have sent frames of HTTP/2."""
     attempts: int = 0
     refused: int = 0
     longest_wait_seconds: float = 0.0
@@ -57,6 +60,7 @@ class _Stream:
     message_bytes: int = 0
     """The size so far of a message whose last segment is still to come."""
     has_ended: bool = False
+    has_http2_frame: bool = False
 
 
 @dataclass(slots=True)
@@ -85,6 +89,7 @@ class TrafficCounter:
         self._connections: dict[ConnectionKey, _Connection] = {}
         self._requests = RequestLedger()
         self._turns = RequestLedger()
+        self._http2_quota = Http2Quota()
         self._route_names = RouteNames()
         self._background_calls = 0
         self._reported_at = now
@@ -115,6 +120,8 @@ class TrafficCounter:
                     stream.message_bytes = 0
                 if connection.link.served is None:
                     self._on_call_data(connection, is_sent, now)
+                    if TELLING_START.match(data):
+                        _note_http2_frame(connection, stream)
             elif size and is_sent and connection.waiting_since is not None:
                 link = connection.link
                 link.resent_wait_seconds = max(link.resent_wait_seconds, now - connection.waiting_since)
@@ -210,9 +217,10 @@ class TrafficCounter:
             _abandon_wait(connection, now)
         if connection.reader is not None:
             connection.reader.on_close(is_sent, is_reset, connection.received.has_ended, now)
-        if is_sent:
-            # A request that crosses the closing of an idle connection is no failure of the service.
-            connection.reader = None
+            if is_sent:
+                # A request that crosses the closing of an idle connection is no failure of the service.
+                connection.reader.forget()
+                connection.reader = None
         if is_reset or (connection.sent.has_ended and connection.received.has_ended):
             self._forget(key)
 
@@ -254,7 +262,7 @@ class TrafficCounter:
         if link is None:
             link = _Link(*name)
             if is_accepted:
-                link.served = ServedPort(local_port, self._requests, self._route_names, self._turns)
+                link.served = ServedPort(local_port, self._requests, self._route_names, self._turns, self._http2_quota)
             if len(self._links) < MAX_COUNTED_LINKS:
                 self._links[name] = link
         return link
@@ -268,10 +276,14 @@ class TrafficCounter:
             has_waited = link.longest_wait_seconds or link.abandoned_wait_seconds or link.resent_wait_seconds
             served = link.served
             is_http = served is not None and served.is_http
+            is_http2 = link.is_http2 if served is None else served.is_http2
+            if served is not None and served.has_missed_requests:
+                served.has_missed_requests = False
+                self._is_incomplete = True
             turns = None
             if served is not None and (served.has_tls or not is_http):
                 turns = turns_by_route.get(served.unnamed_route)
-            if not (link.messages or link.attempts or link.refused or is_http or has_waited or turns):
+            if not (link.messages or link.attempts or link.refused or has_waited or turns or is_http or is_http2):
                 continue
             messages = []
             for (is_sent, class_number, in_handshake), (first_half, second_half) in sorted(link.messages.items()):
@@ -292,6 +304,7 @@ class TrafficCounter:
                     abandoned_wait_ms=round(1000 * link.abandoned_wait_seconds),
                     resent_wait_ms=round(1000 * link.resent_wait_seconds),
                     turns=turns,
+                    is_http2=is_http2,
                 )
             )
             link.messages.clear()
@@ -301,6 +314,12 @@ class TrafficCounter:
             link.abandoned_wait_seconds = 0.0
             link.resent_wait_seconds = 0.0
         return tuple(activities)
+
+
+def _note_http2_frame(connection: _Connection, stream: _Stream) -> None:
+    stream.has_http2_frame = True
+    if connection.sent.has_http2_frame and connection.received.has_http2_frame:
+        connection.link.is_http2 = True
 
 
 def _end_wait(connection: _Connection, now: float) -> None:
