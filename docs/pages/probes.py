@@ -51,10 +51,11 @@ NOTES: Final = {
 The probe sends nothing. It watches each instance on the target nodes, or each pod that gets a fault, and follows it
 through restarts. Once a second, it records:
 
-- **Responses** to plain HTTP/1 requests, by route: errors, delays and requests that hang. A route is the method and up
-  to four segments of the path, after a prefix such as `/api/v2`. The query is dropped. A segment is shown if it
-  consists of words from a list of about 2,000, as `repositories` and `getUserProfile` do. After `users` and similar
+- **Responses** in HTTP/1, HTTP/2 and gRPC, by route: errors, delays, hangs and sizes. A route is the method and up
+  to four segments of the path, after a prefix such as `/api/v2`, without the query. A segment is shown if it
+  consists of words from a list of about 2,000, as `getUserProfile` does. After `users` and similar
   words, a shorter list applies. Any other word could be a name, and is masked as in `al***`. The rest becomes `{id}`.
+  Paths that HTTP/2 compresses share the route `a call to port N`.
 - **Processes** that start and end. Exit statuses are known if the peer shares the machine's PID namespace.
 - **Messages and connections** of each link, by their sizes alone, so TLS makes no difference.
 
@@ -62,7 +63,7 @@ The peer needs `nft`, `CAP_NET_ADMIN` and `CAP_SYS_ADMIN`. As for a fault, the s
 cgroup or a user of its own, and a pod must allow faults. Otherwise the result is unknown, and says why. If a target
 lacks `nft` or a feature of the kernel, the experiment is refused.
 
-The probe sees only TCP, so neither Unix sockets nor UDP. It does not see the responses in HTTPS or HTTP/2, or those
+The probe sees only TCP, so neither Unix sockets nor UDP. Under TLS, it only times the responses. It misses those
 that a sidecar passes on over a pod's loopback. A response that breaks off counts as an error. Times are
 precise to about 30 ms. If counting needs more than a quarter of a core, or packets are lost, the second is marked
 as incomplete, and a silence in it proves nothing.\
