@@ -31,6 +31,7 @@ from raftchaos.suites.planning.submitted_suite import SubmittedSuite, resolve_su
 from raftchaos.suites.planning.suite_cells import PlannedSource, SuiteCell, resolve_cell, suite_cells
 from raftchaos.suites.planning.suite_document import DEFAULT_SUITE_NAME
 from raftchaos.suites.planning.suite_file import add_items
+from raftchaos.suites.planning.user_requests import calls_loopback
 from raftchaos.suites.report.plan_view import check_runnable, plan_view
 
 
@@ -154,7 +155,12 @@ def _system_of(state: ClusterState, suite: ResolvedSuite) -> SeenSystem:
 
 
 def _check_nodes_of_checks(state: ClusterState, suite: ResolvedSuite) -> None:
-    for check in suite.plan.checks:
+    for number, check in enumerate(suite.plan.checks, 1):
+        if check.node is None and calls_loopback(check.url) and suite.experiments and len(state.nodes) > 1:
+            raise UsageError(
+                f"check {number} has a loopback address, but a handwritten experiment may run on any node",
+                hint="add `node: NAME` to the check, or use a host name that all nodes can reach",
+            )
         if check.node is not None and check.node not in state.nodes:
             raise UsageError(
                 f"a check names the node {check.node}, which the cluster does not have",

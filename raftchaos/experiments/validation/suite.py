@@ -95,8 +95,6 @@ def _check_planning_fields(suite: Document, spec: SuiteSpec, problems: Problems)
     for index, consent in enumerate(spec.allow):
         if consent != "restartService":
             problems.add(suite.origin, (*path, "allow", index), consent, violation)
-    if spec.checks:
-        problems.add(suite.origin, (*path, "checks"), "a check", violation)
 
 
 def _check_dependency_names(suite: Document, spec: SuiteSpec, problems: Problems) -> None:

@@ -11,7 +11,7 @@ These modules lead from a suite and from what discovery has seen to documents, w
 - `service_restart` makes the experiment that restarts a service which another has left broken.
 - `left_out_events` says why a dependency does not get an event.
 - `user_requests` and `audit_load` turn checks, applications and audits into probes and loads. `cell_checks` chooses
-  those of a cell.
+  those of a cell, and `handwritten_checks` adds the checks to any other experiment.
 - `estimate` says how long a cell will probably take.
 
 These check a suite:

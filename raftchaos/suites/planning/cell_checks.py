@@ -21,7 +21,7 @@ from raftchaos.suites.planning.user_requests import (
 
 _HANG_SECONDS: Final = 10
 """The time after which a request without a response counts as hanging."""
-_HANG_LABEL: Final = "no hang"
+HANG_LABEL: Final = "no hang"
 _WATCHER_ROOM: Final = 12
 """The number of probes that the requests of callers leave to the `service` probes."""
 
@@ -42,12 +42,17 @@ def hang_probes(plan: ServicePlan) -> list[Json]:
     probes = []
     if plan.has_application:
         requests = application_probe(None) if plan.instance_parameters is None else _instance_requests(plan)
-        probes.append(_hang_probe({"name": _HANG_LABEL, **requests}, {"maxLatencyMs": None}))
+        probes.append(_hang_probe({"name": HANG_LABEL, **requests}, {"maxLatencyMs": None}))
     callers = _caller_probes(plan)
     shared = [*check_requests(plan.checks).probes, *callers]
     room = max(0, limits.MAX_PROBES - 1 - _own_count(plan) - len(callers))
-    renamed = _with_unique_names(probe | {"name": prefixed(_HANG_LABEL, probe["name"])} for probe in shared)
-    return probes + [_hang_probe(probe, {}) for probe in renamed[:room]]
+    return probes + hang_probes_of(shared)[:room]
+
+
+def hang_probes_of(probes: Iterable[Json]) -> list[Json]:
+    """Return a hang probe for each of some probes that are written out."""
+    renamed = _with_unique_names(probe | {"name": prefixed(HANG_LABEL, probe["name"])} for probe in probes)
+    return [_hang_probe(probe, {}) for probe in renamed]
 
 
 def watcher_room(plan: ServicePlan) -> int:
@@ -62,7 +67,12 @@ def audit_loads(plan: ServicePlan) -> list[Json]:
     if plan.audit_load is not None:
         loads.append(labelled_audit(plan.audit_load, plan.shared_requests.label))
     loads = [*loads, *_with_unique_names(plan.shared_requests.of_callers.loads)][: limits.MAX_LOADS]
-    return [{**load, "from": load.get("from", "targets")} if calls_loopback(load["url"]) else load for load in loads]
+    return list(map(beside_targets, loads))
+
+
+def beside_targets(load: Json) -> Json:
+    """Return a load that is sent from the targets if it has a loopback address and no node."""
+    return {**load, "from": load.get("from", "targets")} if calls_loopback(load["url"]) else load
 
 
 def _own_count(plan: ServicePlan) -> int:

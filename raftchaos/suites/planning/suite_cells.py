@@ -26,6 +26,7 @@ from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.http_request import Json
 from raftchaos.suites.planning.discovery_memory import SeenSystem
 from raftchaos.suites.planning.estimate import estimate_planned_seconds, estimate_seconds
+from raftchaos.suites.planning.handwritten_checks import with_checks
 from raftchaos.suites.planning.literal_text import as_literal
 from raftchaos.suites.planning.planner import plan_service
 from raftchaos.suites.planning.selection import Exclusions, Selectors
@@ -204,7 +205,7 @@ def self_contained(document: Json, application: Json | None) -> Json:
 def resolve_cell(suite: ResolvedSuite, cell: SuiteCell) -> ResolvedOrchestration:
     """Return the experiment of a cell. Raises `InvalidDocument` if the settings of its service do not fit together."""
     if isinstance(cell.source, ResolvedOrchestration):
-        return replace(cell.source, cell=cell.definition, release=cell.release)
+        return with_checks(replace(cell.source, cell=cell.definition, release=cell.release), suite.plan.checks)
     document = self_contained(cell.source.experiment.document, cell.source.plan.application)
     experiment = parse_submission(document, f"the cell {cell.name}")
     return replace(experiment, cell=cell.definition, release=cell.release, impersonation=suite.impersonation)

@@ -67,7 +67,6 @@ def test_the_digest_of_a_cell_changes_only_with_its_own_experiment() -> None:
         (suite(experiment(schedule="@daily")), "spec.experiments[0].spec.schedule"),
         (suite(suite(experiment())), "spec.experiments[0].kind"),
         (suite(experiment(), allow=["disableTls"]), "spec.allow[0]"),
-        (suite(experiment(), checks=[{"url": "http://shop.example/"}]), "spec.checks"),
         (suite(experiment(), windowSeconds=5), "spec.windowSeconds"),
         (suite(*(experiment(f"slow-{number}") for number in range(301))), "spec.experiments"),
         (experiment(), "kind"),

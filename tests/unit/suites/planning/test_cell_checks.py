@@ -14,9 +14,9 @@ from raftchaos.experiments.suites import SavedSuite
 from raftchaos.experiments.validation.suite_plan import suite_document, without_credentials
 from raftchaos.probes.spec.resolved import ResolvedProbe
 from raftchaos.suites.planning.plan_check import check_settings
-from raftchaos.suites.planning.suite_cells import resolve_cell, suite_cells
+from raftchaos.suites.planning.suite_cells import cell_document, resolve_cell, suite_cells
 from tests.support.service_maps import APPLICATION, seen_service
-from tests.support.suite_specs import listing, suite_with
+from tests.support.suite_specs import handwritten, listing, suite_with
 
 PAGE = {"url": "https://ci.example/builders", "caFile": "/etc/ca.pem", "headers": {"Accept": "application/json"}}
 BUILDS = {
@@ -131,6 +131,27 @@ def test_a_check_that_makes_no_valid_cell_is_refused_at_its_place(check: dict[st
     with pytest.raises(InvalidDocument, match=r"spec\.checks\[1\]") as caught:
         cells_of(checks=[PAGE, check])
     assert "hunter2" not in str(caught.value)
+
+
+def test_a_handwritten_experiment_gets_the_checks_before_and_after_its_faults() -> None:
+    experiments = [handwritten("own", "shop db", None), handwritten("outage", "shop db", "down")]
+    suite = suite_with(experiments=experiments, checks=[PAGE, BUILDS])
+    own, outage = (resolve_cell(suite, cell) for cell in suite_cells(suite, {}, {}))
+    planned = cells_of(checks=[PAGE, BUILDS])["pool-db-down"]
+    assert own.load == outage.load == planned.load
+    assert [assertion.kind for assertion in own.assertions] == [AssertionKind.AUDIT]
+    assert set(outage.assertions) == set(planned.assertions)
+    expected = [replace(probe, is_recovery_check=True) for probe in requests_of(planned).values()]
+    assert list(requests_of(outage).values()) == expected
+    assert list(requests_of(own).values()) == expected[:1]
+
+
+def test_a_copy_of_a_planned_cell_gets_no_check_twice() -> None:
+    planned = suite_with(services=listing("shop db"), checks=[PAGE, BUILDS])
+    copies = [cell_document(cell) for cell in suite_cells(planned, {}, {})]
+    suite = suite_with(experiments=copies, checks=[PAGE, BUILDS])
+    for cell, copy in zip(suite_cells(suite, {}, {}), suite.experiments, strict=True):
+        assert resolve_cell(suite, cell) == copy
 
 
 def test_a_saved_suite_has_its_checks_whole_and_hides_their_secrets_from_viewers() -> None:
