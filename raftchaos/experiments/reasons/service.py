@@ -60,7 +60,10 @@ class ServiceCause(StrEnum):
     LEAKED_THREADS = "leakedThreads"
     """The service had `count` threads, and after the outages the numbers in `subject`."""
     LEAKED_DESCRIPTORS = "leakedDescriptors"
-    """The service had `count` descriptors besides its connections, and after the outages the numbers in `subject`."""
+    """The service had `count` descriptors, and after the outages the numbers in `subject`.
+
+    Its connections to clients and to other servers than the dependency are left out.
+    """
 
     EXITED = "exited"
     """The process `subject` exited, and was not replaced by one that lasted."""

@@ -111,7 +111,7 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
         case ServiceCause.LEAKED_THREADS:
             return _growth(finding, "threads")
         case ServiceCause.LEAKED_DESCRIPTORS:
-            return _growth(finding, "open files or dead sockets")
+            return _growth(finding, "open sockets and files")
         case ServiceCause.REQUESTS_HUNG:
             return f"a request for {subject} hung for at least {duration}"
         case ServiceCause.UNRELATED_ROUTE_SUFFERED:
@@ -220,8 +220,8 @@ def _advise_on_cause(  # noqa: C901 - one case for each cause
             return "Stop the threads of the old client when reconnecting, and do not start a new one for each retry."
         case ServiceCause.LEAKED_DESCRIPTORS:
             return (
-                f"Close sockets and files also when a call to {dependency} fails. Otherwise, repeated outages will "
-                'end in "too many open files".'
+                f"Close the old pool or client when reconnecting to {dependency}, and close sockets and files also "
+                'when a call fails. Otherwise, repeated outages will end in "too many open files".'
             )
         case ServiceCause.REQUESTS_HUNG:
             return fixes.add_timeout(dependency)

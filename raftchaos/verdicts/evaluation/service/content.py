@@ -54,6 +54,10 @@ class Loss(NamedTuple):
     bodies: Sequence[Body]
     """The responses from the first shrunken one on."""
 
+    def until(self, end_ms: int) -> Loss:
+        """Return the loss without the responses after a time."""
+        return self._replace(bodies=[body for body in self.bodies if body.at_ms <= end_ms])
+
     def count(self, after_ms: int = 0) -> tuple[int, int]:
         """Return the number of shrunken responses after a time, and the number of all."""
         return _count_shrunken([body for body in self.bodies if body.at_ms > after_ms], self.max_class)
@@ -155,7 +159,7 @@ def count_by_second(losses: Sequence[Loss]) -> Counter[tuple[str, int]]:
 
 
 def judge_recovery(
-    losses: Sequence[Loss], since_ms: int, now_ms: int, *, is_interim: bool, is_time_over: bool
+    losses: Sequence[Loss], since_ms: int, now_ms: int, deadline_ms: int, *, is_interim: bool
 ) -> Recovery:
     """Return whether all responses have their content again.
 
@@ -163,19 +167,20 @@ def judge_recovery(
         losses: The result of `find_losses`, which may reach beyond `now_ms`.
         since_ms: The time from which the service could recover.
         now_ms: The time of the judgment.
+        deadline_ms: The time at which the time to recover is over.
         is_interim: Whether a later recovery will be judged too. One normal response is then enough.
-        is_time_over: Whether the time to recover is over.
     """
     recoveries = []
     for whole_loss in losses:
-        loss = whole_loss._replace(bodies=[body for body in whole_loss.bodies if body.at_ms <= now_ms])
+        loss = whole_loss.until(now_ms)
         if not loss.bodies:
             continue
         end_ms = _find_end(loss, since_ms, now_ms, 1 if is_interim else _CLEAN_RESPONSES)
         if end_ms is not None:
             recoveries.append(Recovery(well_since_ms=end_ms))
-        elif is_time_over:
-            recoveries.append(_judge_remainder(loss, (since_ms + now_ms) // 2))
+        elif now_ms >= deadline_ms:
+            # Later responses do not count, since chance would soon bring a few normal ones in a row.
+            recoveries.append(_judge_remainder(loss.until(deadline_ms), (since_ms + deadline_ms) // 2))
         else:
             return Recovery(Evidence(ServiceCause.STILL_OBSERVING))
     objections = [recovery.objection for recovery in recoveries if recovery.objection]
@@ -204,9 +209,11 @@ def _find_end(loss: Loss, since_ms: int, now_ms: int, needed_streak: int) -> int
 def _judge_remainder(loss: Loss, after_ms: int) -> Recovery:
     """Judge the later half of the time to recover. The earlier half may hold the tail of the outage itself."""
     shrunken, total = loss.count(after_ms)
+    if not shrunken:
+        return Recovery()
     small_bodies = [body for body in loss.bodies if body.size_class <= loss.max_class]
     _, streak = loss.count(small_bodies[-1].at_ms)
-    if not shrunken or (1 - shrunken / total) ** streak < _UNLIKELY:
+    if (1 - shrunken / total) ** streak < _UNLIKELY:
         return Recovery()  # It has ended just in time.
     earlier_classes = [body.size_class for body in small_bodies if body.at_ms <= after_ms]
     if small_bodies[-1].size_class > max(earlier_classes, default=loss.max_class):

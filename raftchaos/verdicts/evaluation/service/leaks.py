@@ -1,4 +1,4 @@
-"""The rule for what a service holds: its connections to each server, its threads and its other file descriptors.
+"""The rule for what a service holds: its connections to each server, its threads and its file descriptors.
 
 A *leak* is a level that is higher after each outage than before it, and that stays up for all of the time to recover.
 Sound services grow too, so the growth must be more than each of these explains:
@@ -80,18 +80,22 @@ def _resources(latest: Second) -> Iterator[_Resource]:
                 ServiceCause.LEAKED_CONNECTIONS, partial(_count_connections, link.role, link.port), link.port
             )
     yield _Resource(ServiceCause.LEAKED_THREADS, lambda second: second.activity.threads)
-    yield _Resource(ServiceCause.LEAKED_DESCRIPTORS, _count_other_descriptors)
+    yield _Resource(ServiceCause.LEAKED_DESCRIPTORS, _count_descriptors)
 
 
 def _count_connections(role: LinkRole, port: int, second: Second) -> int:
     return second.link(role, port).open_connections
 
 
-def _count_other_descriptors(second: Second) -> int | None:
-    """Count the files, and the sockets that are no longer connected. Several sound pools together might look weak."""
+def _count_descriptors(second: Second) -> int | None:
+    """Count the descriptors, without the connections that the faults do not concern.
+
+    An outage ends the connections that the outage before it has leaked, but their sockets stay open.
+    """
     if second.activity.descriptors is None:
         return None
-    return max(0, second.activity.descriptors - sum(link.open_connections for link in second.activity.links))
+    others = sum(link.open_connections for link in second.activity.links if link.role is not LinkRole.DEPENDENCY)
+    return max(0, second.activity.descriptors - others)
 
 
 def _count_clients(second: Second) -> int:

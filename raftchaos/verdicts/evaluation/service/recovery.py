@@ -86,7 +86,9 @@ def judge_recovery(
             seconds, baseline.processes, fault.onset_ms - SECOND_MS, was_restarted=fault.restarts_service
         ),
         answers_part,
-        content.judge_recovery(baseline.losses, since_ms, now_ms, is_interim=is_interim, is_time_over=is_time_over),
+        content.judge_recovery(
+            baseline.losses, since_ms, now_ms, since_ms + deadline_ms - SECOND_MS, is_interim=is_interim
+        ),
         work.judge_recovery(
             seconds, baseline.work, fault, since_ms, min(expectations.recovery_ms, limit_ms), expectations
         ),

@@ -107,6 +107,12 @@ def test_responses_that_stay_empty_have_not_recovered(sizes: Sizes) -> None:
     assert next_baseline(lambda _: FULL) is None
 
 
+def test_a_few_normal_responses_after_the_limit_are_no_late_recovery() -> None:
+    sizes = cached_share(0.2)
+    seconds = records(lambda second: sizes(second) if second < LIMIT else FULL, LIMIT + 5)
+    assert judge(seconds).finding.cause is Cause.CONTENT_STILL_LOST
+
+
 def test_a_share_is_left_to_the_last_recovery() -> None:
     assert judge(records(cached_share(0.1), END + 6), is_last_recovery=False).objection is None
 

@@ -39,7 +39,7 @@ def threads(count: int) -> ServiceActivity:
 
 
 def descriptors(count: int) -> ServiceActivity:
-    return activity(page(), CALLS, descriptors=count + 1)
+    return activity(page(), CALLS, descriptors=count)
 
 
 def levels(*counts: int) -> Counts:
@@ -68,7 +68,7 @@ LEAK = levels(1, 7, 13, 19)
         (connections, Cause.LEAKED_CONNECTIONS, "connections to postgresql"),
         (other_connections, Cause.LEAKED_CONNECTIONS, "connections to port 6379"),
         (threads, Cause.LEAKED_THREADS, "threads"),
-        (descriptors, Cause.LEAKED_DESCRIPTORS, "open files or dead sockets"),
+        (descriptors, Cause.LEAKED_DESCRIPTORS, "open sockets and files"),
     ],
 )
 def test_growth_with_each_outage_fails_without_damage(holder: Holder, cause: Cause, resource: str) -> None:
@@ -85,6 +85,13 @@ def test_growth_with_each_outage_fails_without_damage(holder: Holder, cause: Cau
 def test_a_leak_is_found_on_top_of_earlier_ones_and_with_two_outages() -> None:
     assert judge(levels(300, 306, 312, 318)).finding.cause is Cause.LEAKED_CONNECTIONS
     assert judge(levels(1, 1, 40, 55), outages=OUTAGES[1:]).finding.cause is Cause.LEAKED_CONNECTIONS
+
+
+def test_leaked_connections_count_after_the_next_outage_has_ended_them() -> None:
+    def holder(sockets: int) -> ServiceActivity:
+        return activity(page(), replace(CALLS, open_connections=min(sockets, 7)), descriptors=sockets)
+
+    assert judge(LEAK, holder).finding.cause is Cause.LEAKED_DESCRIPTORS
 
 
 def test_a_leak_does_not_delay_the_next_outage() -> None:
