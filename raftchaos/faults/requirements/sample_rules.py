@@ -104,7 +104,7 @@ def observation() -> Sample:
     scripts = []
     for name, owner in (("user", _USER), ("namespace", None)):
         sockets = observation_rules.WatchedSockets(owner, frozenset(_SERVERS))
-        scripts.append(observation_rules.render_rules(f"{TABLE}_{name}", sockets, log_group=1))
+        scripts.append(observation_rules.render_rules(f"{TABLE}_{name}", sockets, log_group=1, http2_ports={80}))
     return Sample("".join(scripts), is_owned=True)
 
 
