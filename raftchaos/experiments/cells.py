@@ -28,7 +28,7 @@ class FaultKind(StrEnum):
     """The long outage."""
     RESTART = "restart"
     FAILOVER = "failover"
-    REPLICA_DOWN = "replica-down"
+    REPLICA_DOWN = "replica-loss"
     """One of several instances of the dependency is down or frozen, and the service must go on with the others."""
     NEW_ADDRESS = "new-address"
     DNS_FAILURE = "dns-failure"

@@ -25,6 +25,10 @@ class Selection:
     """The environment of the task. The dependency is not looked for on nodes that are reserved for another."""
     outlasts_restart: bool = False
     """Whether the service is about to be restarted, and the very first packet of its new process must match."""
+    instance: int | None = None
+    """The number of the only instance of the called end that is selected, counted from 1."""
+    reconnected: tuple[str, ...] = ()
+    """The other dependencies to which the service's connections are closed."""
 
     @classmethod
     def of(cls, parameters: object, environment: str = "") -> Self | None:
@@ -32,7 +36,17 @@ class Selection:
         service = getattr(parameters, "service", None)
         dependency = getattr(parameters, "dependency", None)
         external_host = getattr(parameters, "external_host", None)
-        return cls(service, dependency, external_host, environment) if service or dependency or external_host else None
+        if not (service or dependency or external_host):
+            return None
+        reconnect = getattr(parameters, "reconnect", None)
+        return cls(
+            service,
+            dependency,
+            external_host,
+            environment,
+            instance=getattr(parameters, "instance", None),
+            reconnected=() if reconnect is None else tuple(reconnect.dependencies),
+        )
 
     @property
     def called(self) -> str | None:
@@ -49,7 +63,7 @@ class Selection:
     @property
     def label(self) -> str:
         """The selection as a part of a target's name, such as `service=shop,to=redis`."""
-        parts = (("service", self.service), ("to", self.called))
+        parts = (("service", self.service), ("to", self.called), ("instance", self.instance))
         return ",".join(f"{key}={name}" for key, name in parts if name is not None)
 
 
@@ -106,3 +120,5 @@ class Traffic:
     client: Client
     destinations: frozenset[Endpoint] | None
     """The TCP addresses as the client dials them, or None for all of the client's traffic."""
+    reconnected: frozenset[Endpoint] = frozenset()
+    """The addresses of `Selection.reconnected`."""

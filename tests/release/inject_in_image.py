@@ -37,6 +37,7 @@ CASES: Final[list[tuple[str, dict[str, Any]]]] = [
     ("cpu_load", {"workers": 1, "percent": 10}),
     ("custom", {"plugin": "plugin"}),
     ("dead_connections", {"hosts": _REMOTE_HOST, "ports": 80}),
+    ("frozen_server", {"hosts": _REMOTE_HOST, "ports": 80}),
     ("disk_fill", {"path": "/var/tmp", "bytes": 2 * _MEBIBYTE}),
     ("disk_io_load", {"path": "/var/tmp", "workers": 1}),
     ("dns_failure", {"servers": [_REMOTE_HOST]}),

@@ -39,6 +39,9 @@ class DnsFailureParameters(NamespaceParameters):
         Hosts | None,
         "Name servers: an IP address, a network, or a list; if omitted, all name servers, including those on loopback.",
     ] = None
+    only_first_server: Annotated[
+        bool | None, "Whether only the first of several name servers in the /etc/resolv.conf of `service` fails."
+    ] = None
     percent: Annotated[
         PositivePercent, "Percentage of the packets that are affected, above 0, at most 100; default 100."
     ] = 100.0
@@ -55,6 +58,8 @@ class DnsFailureParameters(NamespaceParameters):
     def validate(self) -> Violation | None:
         if self.service is not None and (self.servers or self.namespace):
             return FieldConflict("neither servers nor namespace together with service")
+        if self.only_first_server and (self.service is None or self.names):
+            return FieldConflict("onlyFirstServer only together with service, and without names")
         return super().validate()
 
 

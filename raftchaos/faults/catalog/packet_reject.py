@@ -29,6 +29,10 @@ class PacketRejectParameters(NetworkParameters):
         Direction,
         "Which packets are rejected: both (the default), incoming (to this node), or outgoing (to the hosts).",
     ] = "both"
+    ignore_new_connections: Annotated[
+        bool | None,
+        "Whether attempts to connect get no answer while the open connections are reset, as when a pod is deleted.",
+    ] = None
 
     @property
     def resets_open_connections(self) -> bool:
@@ -38,6 +42,8 @@ class PacketRejectParameters(NetworkParameters):
     def validate(self) -> Violation | None:
         if self.reject_with == "tcpReset" and self.protocol not in (None, "tcp"):
             return FieldConflict("an ICMP message such as portUnreachable, since tcpReset applies only to TCP")
+        if self.ignore_new_connections and self.reject_with != "tcpReset":
+            return FieldConflict("ignoreNewConnections only with rejectWith: tcpReset")
         return super().validate()
 
 

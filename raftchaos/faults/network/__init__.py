@@ -8,8 +8,8 @@ A node may keep faults active only until a deadline, the end of its lease. Every
 contains elements, and those elements expire at that deadline. The kernel therefore ends a fault even if all processes
 of the peer are killed.
 
-The faults are `partition`, `packet_loss`, `packet_reject`, `dead_connections`, `dns_failure`, `network_delay` and
-`network_bandwidth`. They build on these modules:
+The faults are `partition`, `packet_loss`, `packet_reject`, `dead_connections`, `frozen_server`, `dns_failure`,
+`network_delay` and `network_bandwidth`. They build on these modules:
 
 - `nft_fault` and `tc_fault` contain the base classes.
 - `self_isolation_check` refuses faults that would cut the peer off from its cluster.

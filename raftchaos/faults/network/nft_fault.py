@@ -22,12 +22,13 @@ from typing import NamedTuple
 from raftchaos.common.errors import InjectionFailed, NotFound, Refused, RevertFailed
 from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.system.threads import Batcher, run_blocking
+from raftchaos.common.text import join_names
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone, check_discovered_target
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.netstack import netns, nftables
 from raftchaos.faults.netstack.netns import COMMAND_LIMIT, CommandError, CommandLimit, NamespaceGoneError, NetNamespace
 from raftchaos.faults.netstack.nftables import install_rules, refill_sets
-from raftchaos.faults.network import exemption_policy, live_rules, self_isolation_check, undo
+from raftchaos.faults.network import exemption_policy, live_rules, open_connections, self_isolation_check, undo
 from raftchaos.faults.parameters.network_parameters import NamespaceParameters, NetworkParameters, port_range
 from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.results import counters
@@ -37,6 +38,7 @@ from raftchaos.faults.selection import host_resolver, target_resolver
 from raftchaos.faults.selection.follower import Follower
 from raftchaos.faults.selection.wording import describe_traffic
 from raftchaos.faults.spec.safeguards import SELF_HARM
+from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.faults.target_cache import TargetCache
 from raftchaos.faults.traffic import Selection, Traffic
 
@@ -264,6 +266,18 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
             self._resolved[target] = replace(location, verdict=verdict)
         return tuple(sorted(locations))
 
+    def traffic_access(self, parameters: P, target: str) -> TrafficAccess:
+        """Return that `reconnect` closes connections which are not the subject of the fault."""
+        if not isinstance(parameters, NetworkParameters) or parameters.reconnect is None:
+            return TrafficAccess()
+        reconnect = parameters.reconnect
+        return TrafficAccess(
+            connections=f"the connections from {parameters.service} to {join_names(reconnect.dependencies, 3)}",
+            closes_connections=True,
+            closed_by="reconnect",
+            is_known_http=reconnect.speaks_http,
+        )
+
     def dry_run(self, parameters: P, target: str) -> str | None:
         """Say to which programs and addresses the names in the parameters lead."""
         selection = Selection.of(parameters)
@@ -348,6 +362,8 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
                 self._table, injection.name, comment, packet_match, self.packet_action(parameters)
             )
             await self.install(injection, parameters, rule_spec)
+            if traffic is not None and traffic.reconnected:
+                await self._close_other_connections(injection, key, Traffic(traffic.client, traffic.reconnected))
         if host_names and self.follows_addresses:
 
             async def add_addresses(addresses: list[Network]) -> None:
@@ -360,6 +376,29 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
                 )
 
             injection.host_watcher = host_resolver.HostWatcher(host_names, networks, add_addresses)
+
+    async def _close_other_connections(self, injection: NetworkInjection, key: str, others: Traffic) -> None:
+        """Reset the client's open connections to its other dependencies. New ones work.
+
+        The rules for this are never renewed. They have the injection's prefix, so its undo step deletes them too.
+        """
+        find_selected = partial(open_connections.find_selected, PacketMatch(traffic=others))
+        connections = await self.call_in_namespace(injection, find_selected)
+        if not connections:
+            return
+        rule_spec = ruleset.RuleSpec(
+            table=self._table,
+            name=f"{injection.name}.others",
+            comment=ruleset.format_comment(key, "reconnect"),
+            packet_match=PacketMatch(connections=tuple(connection.ends for connection in connections)),
+            action=ruleset.closing_action(),
+        )
+        script = ruleset.render_rules(rule_spec, _remaining_lease_seconds(injection.lease_end))
+        await self._translate_errors(
+            self._install_batcher.submit(_Installation(injection, script, COMMAND_LIMIT.get()))
+        )
+        closed_count = await self.call_in_namespace(injection, partial(open_connections.reset_listed, connections))
+        injection.effect[counters.CLOSED_OTHERS_COUNTER] = closed_count
 
     async def _apply_followed(
         self,

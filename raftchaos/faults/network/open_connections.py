@@ -76,6 +76,15 @@ def reset(rule_spec: RuleSpec) -> ResetCounts:
     return ResetCounts(rejected=len(ended), aborted=aborted_count, still_open=len(_still_open(survivors)))
 
 
+def reset_listed(connections: Sequence[TcpSocket]) -> int:
+    """Reset some connections at both ends, and return how many have ended. Rules must reject their packets."""
+    stray_syn.send_to_local_ends(connection.ends for connection in connections)
+    survivors = _wait_until_closed(connections)
+    stray_syn.send_to_remote_ends({each.ends for each in connections} - {each.ends for each in survivors})
+    sock_diag.close(survivors)
+    return len(connections) - len(_still_open(survivors))
+
+
 def _is_decided_by_sockets(packet_match: PacketMatch) -> bool:
     """Return whether the rules certainly match every connection that `find_selected` returns."""
     has_destinations = packet_match.traffic is not None and packet_match.traffic.destinations is not None

@@ -12,7 +12,7 @@ from raftchaos.faults.catalog.packet_reject import FAULT, PacketRejectParameters
 from raftchaos.faults.network import open_connections
 from raftchaos.faults.network.nft_fault import NetworkInjection, PacketFilterFault
 from raftchaos.faults.results import counters
-from raftchaos.faults.rules.ruleset import PacketAction, RuleSpec, reject_action
+from raftchaos.faults.rules.ruleset import PacketAction, RuleSpec, reject_action, vanished_server_action
 from raftchaos.proxy.results.coverage import MissCause
 
 
@@ -36,7 +36,8 @@ class PacketRejectFault(PacketFilterFault[PacketRejectParameters]):
 
 def _action(parameters: PacketRejectParameters) -> PacketAction:
     resets = parameters.resets_open_connections
-    return replace(reject_action(parameters.reject_with), passes_stray_syns=resets, records_connections=resets)
+    action = vanished_server_action() if parameters.ignore_new_connections else reject_action(parameters.reject_with)
+    return replace(action, passes_stray_syns=resets, records_connections=resets)
 
 
 def make(host: Host) -> PacketRejectFault:

@@ -40,6 +40,10 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
     """The parameter `call`, which limits a proxy fault to single calls. An empty mapping selects every call."""
     also_restarts: tuple[str, ...] = ()
     """The services that go down with a restart of another."""
+    instance: int | None = None
+    """The fault affects only the instance of the dependency that has this number."""
+    reconnected: tuple[str, ...] = ()
+    """The other dependencies whose connections the fault closes at its start."""
     pulse: Pulse | None
     every: Every | None
 
@@ -56,6 +60,7 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
         """
         proxy = parameters.get("proxy")
         proxy_names = [proxy] if isinstance(proxy, str) else proxy
+        reconnect = _decode_optional(parameters.get("reconnect"), dict[str, Any]) or {}
         return cls(
             proxies=_decode_optional(proxy_names, tuple[str, ...]) or (),
             service=_decode_optional(parameters.get("service"), str),
@@ -64,6 +69,8 @@ class CommonParameters(Struct, frozen=True, kw_only=True):
             match=_decode_optional(parameters.get("match"), dict[str, Any]),
             call=_decode_optional(parameters.get("call"), dict[str, Any]),
             also_restarts=_decode_optional(parameters.get("alsoRestarts"), tuple[str, ...]) or (),
+            instance=_decode_optional(parameters.get("instance"), int),
+            reconnected=_decode_optional(reconnect.get("dependencies"), tuple[str, ...]) or (),
             pulse=_decode_optional(parameters.get("pulse"), Pulse),
             every=_decode_optional(parameters.get("every"), Every),
         )

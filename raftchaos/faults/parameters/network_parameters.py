@@ -20,6 +20,10 @@ from raftchaos.faults.parameters.process_selector import Word
 _MAX_HOSTS: Final = 64  # Addresses, networks and names in one fault.
 _MAX_PORTS: Final = 64  # Ports and port ranges in one fault.
 _MAX_PID: Final = 2**22  # Linux's PID_MAX_LIMIT.
+MAX_RECONNECTED: Final = 16
+"""The most dependencies in `reconnect`. Each has to be looked up on the other nodes."""
+MAX_INSTANCES_IN_TURN: Final = 3
+"""The most instances of a dependency that a generated experiment fails. Among more, those in use come first."""
 
 HOST_RULE: Final = "an IP address, a network such as 10.1.0.0/16, or a host name"
 PORT_RULE: Final = "a port from 1 to 65535, or a range such as 8000-8010"
@@ -141,6 +145,18 @@ class Namespace(SpecModel):
         return f"netns={self.name}" if self.name is not None else f"pid={self.pid}"
 
 
+class Reconnect(SpecModel):
+    """The connections that a service loses as a fault begins, so that it calls what it needs only for connecting."""
+
+    dependencies: Annotated[
+        Annotated[list[ServiceName], Meta(min_length=1, max_length=MAX_RECONNECTED), ONE_OR_MORE],
+        "Other dependencies of the service, each written as `dependency` is.",
+    ]
+    speaks_http: Annotated[
+        bool, "Whether all of them speak HTTP; default false, which needs the consent closeDatabaseConnections."
+    ] = False
+
+
 class NamespaceParameters(FaultParameters):
     """The parameters of a fault in one network namespace, on one interface or on all except loopback."""
 
@@ -183,6 +199,21 @@ class NetworkParameters(NamespaceParameters):
     dependency: DependencyParameter = None
     external_host: Annotated[
         CalledHost | None, "Alternative to `dependency`: the called HOST or HOST:PORT (the port defaults to 443)."
+    ] = None
+    instance: Annotated[
+        Annotated[int, Meta(ge=1, le=_MAX_HOSTS)] | None,
+        "Affects only this instance of the dependency, with all its ports, or only this address of its host name. "
+        "They count from 1 in the order of their addresses; among more than three, those in use come first.",
+    ] = None
+    may_be_needed: Annotated[
+        bool | None,
+        "Whether no other `instance` may be able to replace this one, as with shards. A failure under "
+        "`until: recovered` is then inconclusive.",
+    ] = None
+    reconnect: Annotated[
+        Reconnect | None,
+        "Closes the service's connections to other dependencies once the fault is in place: {dependencies, "
+        "speaksHttp}. This reaches a server that is called only on reconnecting, such as Sentinel.",
     ] = None
     hosts: Annotated[
         Hosts | None,
@@ -241,4 +272,8 @@ class NetworkParameters(NamespaceParameters):
             return FieldConflict("neither hosts nor namespace together with service, dependency or externalHost")
         if is_call and self.protocol not in (None, "tcp"):
             return FieldConflict("hosts and ports for this protocol, because dependency and externalHost select TCP")
+        if (self.instance is not None or self.reconnect is not None) and not (is_call and self.service):
+            return FieldConflict("instance and reconnect only together with service, and dependency or externalHost")
+        if self.may_be_needed and self.instance is None:
+            return FieldConflict("mayBeNeeded only together with instance")
         return super().validate()

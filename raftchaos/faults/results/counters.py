@@ -5,6 +5,10 @@ did nothing.
 """
 
 from collections.abc import Mapping, Sequence
+from typing import Final
+
+CLOSED_OTHERS_COUNTER: Final = "closed_others"
+"""The connections to other dependencies that the parameter `reconnect` has closed. They do not count as affected."""
 
 
 def affected_count(effect: Mapping[str, int]) -> int:

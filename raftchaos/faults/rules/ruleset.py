@@ -52,6 +52,8 @@ COUNTERS: Final = (INCOMING, OUTGOING, PASSED_COUNTER, "dropped")
 """The names of all counters that an injection can have. `dropped` counts packets above a bandwidth limit."""
 _MAX_COMMENT_BYTES: Final = 120
 """Slightly less than the longest comment that `nft` accepts."""
+_IPV4_HEADER_BYTES: Final = 20
+_TCP_HEADER_WORDS: Final = range(5, 16)
 
 _RESET_STATEMENT: Final = "meta l4proto tcp tcp flags & rst == 0 {} reject with tcp reset"
 """The template of a statement that rejects TCP packets with a reset.
@@ -193,6 +195,33 @@ def reject_action(answer: str, percent: float = 100) -> PacketAction:
     return PacketAction(incoming, outgoing)
 
 
+def vanished_server_action() -> PacketAction:
+    """Return the action that resets the open connections, and silently drops the attempts to open new ones."""
+    incoming, outgoing = (
+        (f"tcp flags & (syn | ack) == syn counter name {name} drop", _RESET_STATEMENT.format(f"counter name {name}"))
+        for name in (INCOMING, OUTGOING)
+    )
+    return PacketAction(incoming, outgoing, drops_silently=True)
+
+
+def closing_action() -> PacketAction:
+    """Return the action that resets a local socket as soon as it sends a packet. It counts nothing."""
+    return PacketAction(outgoing=(_RESET_STATEMENT.format(""),), passes_stray_syns=True)
+
+
+def frozen_server_action() -> PacketAction:
+    """Return the action that lets only a server's handshakes and bare acknowledgments through.
+
+    A segment has no data if it ends with its header. nftables cannot compare two fields, so each length has a rule.
+    """
+    drop = f"counter name {INCOMING} drop"
+    statements = [f"tcp flags & (fin | rst) != 0 {drop}"]
+    for words in _TCP_HEADER_WORDS:
+        statements.append(f"tcp doff {words} ip length {_IPV4_HEADER_BYTES + 4 * words} accept")
+        statements.append(f"tcp doff {words} ip6 length {4 * words} accept")
+    return PacketAction(incoming=(*statements, drop))
+
+
 def dead_connection_action() -> PacketAction:
     """Return the action under which a connection's local end hears nothing, and its remote end gets a reset."""
     count_incoming = f"counter name {INCOMING}"
@@ -314,11 +343,10 @@ def _add_outgoing_chains(
     forward_statement = output_statement = _action_statement(builder, "do_outgoing", action.outgoing)
     # For a silent drop, locally sent packets are rerouted to loopback. The output chain then needs the type "route",
     # so that the kernel routes each packet again after its destination has changed.
-    if action.drops_silently:
-        output_statement = _action_statement(builder, "do_own", _silent_drop_statements(builder, action.outgoing))
-    elif action.records_connections:
-        statements = [*connection_sets.recording_rules(builder), *action.outgoing]
-        output_statement = _action_statement(builder, "do_own", statements)
+    if action.drops_silently or action.records_connections:
+        recording = connection_sets.recording_rules(builder) if action.records_connections else []
+        statements = _silent_drop_statements(builder, action.outgoing) if action.drops_silently else action.outgoing
+        output_statement = _action_statement(builder, "do_own", [*recording, *statements])
     chain_type = "route" if action.drops_silently else "filter"
     # A redirected call crosses loopback on its way to the proxy. After NAT, only the proxy's own call still matches,
     # so the call is delayed once.

@@ -4,8 +4,10 @@ A rule in the client's namespace sees an address before any NAT. So the addresse
 published port or a ClusterIP, count as well as those on which it listens.
 """
 
-from collections import defaultdict
+import operator
+from collections import Counter, defaultdict
 from collections.abc import Callable, Sequence, Set
+from functools import partial
 from ipaddress import ip_address
 from typing import Final
 
@@ -54,6 +56,24 @@ def dependency_endpoints(
     if vacated:
         vacated -= _reachable_endpoints(lambda service: service not in instances, None, client_namespace, inventories)
     return current, vacated
+
+
+def instance_endpoints(
+    name: str, client_namespace: int, inventories: Sequence[NodeInventory]
+) -> list[frozenset[Endpoint]]:
+    """Return for each instance of a dependency the addresses that lead only to it, unlike a ClusterIP.
+
+    The arguments and errors are those of `dependency_endpoints`. An instance without such an address is left out.
+    """
+    reachable = [
+        _reachable_endpoints(partial(operator.is_, instance), None, client_namespace, inventories)
+        for instance in find_instances(name, inventories, only_servers=True)
+    ]
+    # Peers that share a machine report the same instances.
+    distinct = {endpoints for endpoints in reachable if not any(endpoints < other for other in reachable)}
+    counts = Counter(endpoint for endpoints in distinct for endpoint in endpoints)
+    shared = {endpoint for endpoint, count in counts.items() if count > 1}
+    return [endpoints - shared for endpoints in distinct if endpoints - shared]
 
 
 def unreachable_dependency(name: str, inventories: Sequence[NodeInventory], others: OtherNodes) -> NotFound:

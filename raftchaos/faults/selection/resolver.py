@@ -29,7 +29,7 @@ from raftchaos.faults.netstack.netns import NetNamespace
 from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.parameters.network_parameters import Namespace
 from raftchaos.faults.results.inventory import OWN_SERVICE, LocalService, NodeInventory, ServiceKind
-from raftchaos.faults.selection import destinations, host_resolver, outside_hosts, target_resolver
+from raftchaos.faults.selection import destinations, host_resolver, instance_order, outside_hosts, target_resolver
 from raftchaos.faults.selection.clients import exclusive_owner, exclusive_users
 from raftchaos.faults.selection.follower import ChangeHandler, Follower, FoundDestinations, is_running
 from raftchaos.faults.selection.lookup import DependencyQuery, OtherNodes, find_instances, unknown_name
@@ -80,8 +80,20 @@ class ServiceResolver:
             endpoints, absence = self.find_destinations(selection, client, frozenset(), inventory, others)
             if absence is not None:
                 raise absence
-            selected.append(Traffic(client, endpoints))
+            if selection.instance is not None:
+                endpoints = _instance_endpoints(selection, client, endpoints, [inventory, *others.inventories])
+            reconnected = self._find_reconnected(selection, client, inventory) - endpoints
+            selected.append(Traffic(client, endpoints, reconnected))
         return selected
+
+    def _find_reconnected(self, selection: Selection, client: Client, local: NodeInventory) -> frozenset[Endpoint]:
+        """Return the addresses of the other dependencies. One that is gone has no connections to close."""
+        endpoints: set[Endpoint] = set()
+        for name in selection.reconnected:
+            other = Selection(selection.service, name, environment=selection.environment)
+            with contextlib.suppress(NotFound):
+                endpoints |= self.find_destinations(other, client, frozenset(), local).endpoints
+        return frozenset(endpoints)
 
     def find_local_servers(self, name: str) -> list[LocalService]:
         """Return the instances of a service that listen on this node. The call blocks.
@@ -106,12 +118,14 @@ class ServiceResolver:
         # A pod keeps its namespace while its containers restart, and its deletion is noticed elsewhere.
         # A user remains that of a restarted service, however long the service has no process.
         follows_client = selection.service is not None and not (namespace.pod or selection.outlasts_restart)
+        # The numbers of the instances change as they come and go, so a fault stays with the one that it began with.
+        follows_destinations = selection.called is not None and selection.instance is None
         return Follower(
             traffic,
             on_change,
             _FOLLOWER_THREADS,
             find_client=partial(self._find_client_again, selection, namespace) if follows_client else None,
-            find_destinations=partial(self.find_destinations, selection) if selection.called else None,
+            find_destinations=partial(self.find_destinations, selection) if follows_destinations else None,
         )
 
     def _find_client_again(self, selection: Selection, namespace: NetNamespace) -> Client:
@@ -144,6 +158,22 @@ class ServiceResolver:
         current, vacated = destinations.dependency_endpoints(name, namespace.inode, inventories, previous)
         absence = None if current else destinations.unreachable_dependency(name, inventories, others)
         return FoundDestinations(current | vacated, absence)
+
+
+def _instance_endpoints(
+    selection: Selection, client: Client, endpoints: frozenset[Endpoint], inventories: Sequence[NodeInventory]
+) -> frozenset[Endpoint]:
+    """Return those of the called end's endpoints that belong to the selected instance. Raises `NotFound`."""
+    if selection.called_address is None:
+        name = str(selection.dependency)
+        if client.namespace.pod:
+            name = destinations.qualify_for_pod(name, client.namespace.pod, inventories)
+        instances = destinations.instance_endpoints(name, client.namespace.inode, inventories)
+    elif host_resolver.split_hosts([selection.called_address[0]])[0]:
+        return endpoints  # An IP address is one instance already.
+    else:
+        instances = [frozenset({endpoint}) for endpoint in endpoints]
+    return instance_order.choose(selection, client, instances)
 
 
 def _find_host(host: str, port: int, client: Client, previous: frozenset[Endpoint]) -> frozenset[Endpoint]:

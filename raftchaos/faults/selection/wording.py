@@ -13,7 +13,10 @@ def describe_traffic(selection: Selection, traffic: Traffic) -> str:
     if traffic.destinations is None:
         return f"all traffic of {client}"
     addresses = sorted(str(TcpAddress(str(address), port)) for address, port in traffic.destinations)
-    return f"the calls of {client} to {join_names(addresses, 3)}"
+    calls = f"the calls of {client} to {join_names(addresses, 3)}"
+    if not selection.reconnected:
+        return calls
+    return f"{calls}, and closes its connections to {join_names(list(selection.reconnected), 3)}"
 
 
 def describe_client(selection: Selection, client: Client) -> str:

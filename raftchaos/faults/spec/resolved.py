@@ -144,6 +144,11 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
         return self.common.also_restarts if self._restarts_by_name else ()
 
     @property
+    def spares_others(self) -> bool:
+        """Whether the fault affects only one of several instances or name servers."""
+        return self.common.instance is not None or bool(self.parameters.get("onlyFirstServer"))
+
+    @property
     def _restarts_by_name(self) -> bool:
         return self.type in _RESTART_FAULTS
 

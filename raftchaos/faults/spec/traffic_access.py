@@ -49,7 +49,9 @@ class TrafficAccess:
     readable_addresses: frozenset[str] = frozenset()
     """The IP addresses of the servers whose traffic the fault can read or change."""
     closes_connections: bool = False
-    """Whether connections are closed in order to move them to a proxy, or back."""
+    """Whether connections are closed in order to move them to a proxy, or back, or to make their client reconnect."""
+    closed_by: str = "interception"
+    """What closes them, as messages name it."""
     is_known_http: bool = False
     """Whether HTTP was observed or stated. Neither a port nor the type of a fault shows that."""
     may_be_http: bool = True
@@ -70,7 +72,7 @@ def check_access(access: TrafficAccess, consents: Collection[str], *, allows_lin
         hint = _consent_hint(Consent.CLOSE_DATABASE_CONNECTIONS)
         if access.may_be_http:
             hint += f". If they are HTTP, set the parameter `{SPEAKS_HTTP_PARAMETER}: true`, or pass `--http`"
-        raise Refused(f"interception must close {access.connections}, which are not known to be HTTP", hint=hint)
+        raise Refused(f"{access.closed_by} must close {access.connections}, which are not known to be HTTP", hint=hint)
     if access.disables_tls and Consent.DISABLE_TLS not in consents:
         raise Refused(
             f"the server offers TLS for {access.connections}, which hides statements from the proxy",

@@ -122,6 +122,7 @@ _TRAFFIC_MEASUREMENTS: Final = CALL_COUNTERS | {
 _CONNECTION_MEASUREMENTS: Final = frozenset(
     {
         "closed",
+        "closed_others",
         "closed_before",
         "connections",
         "cut_at_end",

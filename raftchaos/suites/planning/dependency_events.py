@@ -4,11 +4,12 @@ An event is a column of the table of `raftchaos run`. Its *builder* returns the 
 to the event, or None if the event does not apply to the dependency. `service_experiments` adds the rest.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
 from raftchaos.experiments.cells import FaultKind
+from raftchaos.faults.parameters.network_parameters import MAX_INSTANCES_IN_TURN
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.http_request import Json
@@ -18,6 +19,7 @@ from raftchaos.suites.planning.service_plan import (
     READ_ONLY_FAULTS,
     RESTART_SECONDS,
     Dependency,
+    Replicas,
     ServicePlan,
 )
 
@@ -60,18 +62,38 @@ def _calls(plan: ServicePlan, dependency: Dependency) -> Json:
     return {"service": plan.service.name, "dependency": dependency.name}
 
 
+def _packets(plan: ServicePlan, dependency: Dependency) -> Json:
+    """Return the same for a fault on packets. If the link seems unused, it also makes the service reconnect."""
+    others = plan.reconnected_for(dependency)
+    if not others:
+        return _calls(plan, dependency)
+    reconnect: Json = {"dependencies": [other.name for other in others]}
+    if all(other.speaks_http for other in others):
+        reconnect[SPEAKS_HTTP_PARAMETER] = True
+    return {**_calls(plan, dependency), "reconnect": reconnect}
+
+
+def _packet_consents(plan: ServicePlan, dependency: Dependency) -> list[Consent]:
+    """Return the consents that the parameters of `_packets` need."""
+    closes_only_http = all(other.speaks_http for other in plan.reconnected_for(dependency))
+    return [] if closes_only_http else [Consent.CLOSE_DATABASE_CONNECTIONS]
+
+
 def _outage_seconds(plan: ServicePlan) -> int:
     return plan.outage_seconds or max(plan.step_seconds, OUTAGE_SECONDS)
 
 
 def _slow(plan: ServicePlan, dependency: Dependency) -> Event:
-    parameters = {**_calls(plan, dependency), "delayMs": _DELAY_MS}
-    return Event("is slow", [fault_step("slow", "network_delay", plan.step_seconds, parameters)])
+    parameters = {**_packets(plan, dependency), "delayMs": _DELAY_MS}
+    step = fault_step("slow", "network_delay", plan.step_seconds, parameters)
+    return Event("is slow", [step], _packet_consents(plan, dependency))
 
 
 def _errors(plan: ServicePlan, dependency: Dependency) -> Event | None:
     """Return the errors of the dependency's protocol. Unless that is HTTP, they need a consent."""
     if not dependency.has_error_fault or Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency):
+        return None
+    if plan.is_hidden_by_tls(dependency) or plan.reconnected_for(dependency):
         return None
     fault_type, parameters = ERROR_FAULTS[dependency.protocol]
     if dependency.speaks_http:
@@ -83,20 +105,23 @@ def _errors(plan: ServicePlan, dependency: Dependency) -> Event | None:
 
 def _short_outage(plan: ServicePlan, dependency: Dependency) -> Event:
     steps = [
-        fault_step(f"outage {number}", "packet_reject", _SHORT_OUTAGE_SECONDS, _calls(plan, dependency))
+        fault_step(f"outage {number}", "packet_reject", _SHORT_OUTAGE_SECONDS, _packets(plan, dependency))
         for number in range(1, _SHORT_OUTAGE_COUNT + 1)
     ]
-    return Event("is briefly down", steps)
+    return Event("is briefly down", steps, _packet_consents(plan, dependency))
 
 
 def _long_outage(plan: ServicePlan, dependency: Dependency) -> Event:
-    # Only resets show whether a pool reconnects, and only silence shows whether calls have a timeout.
-    calls = _calls(plan, dependency)
+    # Only resets show whether a pool reconnects, and only silence shows whether calls have a timeout. Some
+    # clients survive each alone, but never give up an attempt to reconnect that has got no answer.
+    calls = _packets(plan, dependency)
+    silence_seconds = max(plan.step_seconds, _SILENCE_SECONDS)
     steps = [
         fault_step("refuses connections", "packet_reject", _outage_seconds(plan), calls),
-        fault_step("does not respond", "partition", max(plan.step_seconds, _SILENCE_SECONDS), calls),
+        fault_step("does not respond", "partition", silence_seconds, calls),
+        fault_step("disappears", "packet_reject", silence_seconds, {**calls, "ignoreNewConnections": True}),
     ]
-    return Event("is down", steps)
+    return Event("is down", steps, _packet_consents(plan, dependency))
 
 
 def _restart(plan: ServicePlan, dependency: Dependency) -> Event | None:
@@ -130,14 +155,39 @@ def _failover(plan: ServicePlan, dependency: Dependency) -> Event | None:
     if not dependency.has_lasting_connections:
         return None
     calls = _calls(plan, dependency)
-    steps = [fault_step("old connections are silent", "dead_connections", _FAILOVER_SECONDS, calls)]
-    consents = []
-    if dependency.protocol in READ_ONLY_FAULTS and Consent.CLOSE_DATABASE_CONNECTIONS in plan.consents:
+    packets = _packets(plan, dependency)
+    steps = [fault_step("old connections are silent", "dead_connections", _FAILOVER_SECONDS, packets)]
+    consents = _packet_consents(plan, dependency)
+    can_intercept = Consent.CLOSE_DATABASE_CONNECTIONS in plan.consents and not plan.is_hidden_by_tls(dependency)
+    if dependency.protocol in READ_ONLY_FAULTS and can_intercept and not plan.reconnected_for(dependency):
         fault_type, error = READ_ONLY_FAULTS[dependency.protocol]
         parameters = {**calls, "error": error, "onlyOpenConnections": True}
         steps.append(fault_step("old connections are read-only", fault_type, _FAILOVER_SECONDS, parameters))
         consents = [consent for consent in dependency.relevant_consents if consent in plan.consents]
     return Event("fails over", [{**step, "until": "recovered"} for step in steps], consents)
+
+
+def _replica_down(plan: ServicePlan, dependency: Dependency) -> Event | None:
+    """Return the loss of each instance in turn: it is down, or it is frozen. Only the service's own calls meet that.
+
+    A client may keep to whichever instance last worked, so one round takes all of them down before the next freezes
+    them. A service that has passed the first round has shown that they are replicas. A single address that it has
+    left would get no further call, so that is frozen first, which is harder to survive.
+    """
+    replicas = plan.replicas_of(dependency)
+    if replicas not in (Replicas.KNOWN, Replicas.POSSIBLE):
+        return None
+    count = min(dependency.instance_count, MAX_INSTANCES_IN_TURN)
+    rounds = [("is down", "packet_reject"), ("is frozen", "frozen_server")]
+    steps = []
+    for round_index, (state, fault_type) in enumerate(rounds if count > 1 else reversed(rounds)):
+        for number in range(1, count + 1):
+            parameters = {**_packets(plan, dependency), "instance": number}
+            if replicas is Replicas.POSSIBLE and round_index == 0:
+                parameters["mayBeNeeded"] = True
+            step = fault_step(f"instance {number} {state}", fault_type, _FAILOVER_SECONDS, parameters)
+            steps.append({**step, "until": "recovered"})
+    return Event("loses one of its instances", steps, _packet_consents(plan, dependency))
 
 
 def _new_address(plan: ServicePlan, dependency: Dependency) -> Event | None:
@@ -153,7 +203,8 @@ def _dns_failure(plan: ServicePlan, dependency: Dependency) -> Event | None:
     """Return a failure of all the service's lookups, once for a service. It lasts longer than most caches keep names.
 
     A name may lead to others that discovery cannot see, as SRV records do. The lookups are refused, since a silent
-    server would only test the timeouts of the system's resolver.
+    server would only test the timeouts of the system's resolver. If the service has several name servers, it first has
+    to go on without the first of them, which is down and then silent.
 
     The fault reaches every dependency, so a plan that covers only some gets none: the user has excluded the others, or
     has yet to list them.
@@ -161,8 +212,14 @@ def _dns_failure(plan: ServicePlan, dependency: Dependency) -> Event | None:
     if not plan.covers_all_links or dependency != plan.first_looked_up:
         return None
     parameters = {"service": plan.service.name, "mode": "refused"}
-    step = fault_step("DNS fails", "dns_failure", _outage_seconds(plan), parameters)
-    return Event("and all other names cannot be looked up", [step], affects_all_calls=True, interrupts_service=True)
+    steps = []
+    if dependency.name_server_count > 1:
+        for state, mode in (("down", "refused"), ("silent", "timeout")):
+            first_server = {**parameters, "mode": mode, "onlyFirstServer": True}
+            step = fault_step(f"first name server is {state}", "dns_failure", _FAILOVER_SECONDS, first_server)
+            steps.append({**step, "until": "recovered"})
+    steps.append(fault_step("DNS fails", "dns_failure", _outage_seconds(plan), parameters))
+    return Event("and all other names cannot be looked up", steps, affects_all_calls=True, interrupts_service=True)
 
 
 def _start_during_outage(plan: ServicePlan, dependency: Dependency) -> Event | None:
@@ -185,14 +242,27 @@ def _start_during_outage(plan: ServicePlan, dependency: Dependency) -> Event | N
 
 IDLE_LINK_EVENTS: Final = frozenset({FaultKind.SHORT_OUTAGE})
 """The events that show something without traffic. Some services exit when an idle connection is closed."""
-EVENT_BUILDERS: Final[Mapping[FaultKind, Callable[[ServicePlan, Dependency], Event | None]]] = {
+_RECONNECTION_EVENTS: Final = IDLE_LINK_EVENTS | {FaultKind.SLOW, FaultKind.DOWN, FaultKind.REPLICA_DOWN}
+"""The events that an idle link gets if the service can be made to reconnect."""
+_EVENT_BUILDERS: Final[Mapping[FaultKind, Callable[[ServicePlan, Dependency], Event | None]]] = {
     FaultKind.SLOW: _slow,
     FaultKind.ERRORS: _errors,
     FaultKind.SHORT_OUTAGE: _short_outage,
     FaultKind.DOWN: _long_outage,
     FaultKind.RESTART: _restart,
     FaultKind.FAILOVER: _failover,
+    FaultKind.REPLICA_DOWN: _replica_down,
     FaultKind.NEW_ADDRESS: _new_address,
     FaultKind.DNS_FAILURE: _dns_failure,
     FaultKind.START_DURING_OUTAGE: _start_during_outage,
 }
+
+
+def events_of(plan: ServicePlan, dependency: Dependency) -> Iterator[tuple[FaultKind, Event]]:
+    """Yield the events that apply to a dependency."""
+    idle_events = _RECONNECTION_EVENTS if plan.reconnected_for(dependency) else IDLE_LINK_EVENTS
+    for fault, build_event in _EVENT_BUILDERS.items():
+        if plan.lacks_traffic(dependency) and fault not in idle_events:
+            continue
+        if event := build_event(plan, dependency):
+            yield fault, event

@@ -1,9 +1,10 @@
 """Says which events a plan leaves out for each dependency, and why. `dependency_events` builds the others."""
 
 from enum import StrEnum
+from typing import Final
 
 from raftchaos.faults.spec.traffic_access import Consent
-from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
+from raftchaos.suites.planning.service_plan import Dependency, Replicas, ServicePlan
 
 
 class LeftOut(StrEnum):
@@ -11,10 +12,15 @@ class LeftOut(StrEnum):
 
     EVENTS_WITHOUT_TRAFFIC = "eventsWithoutTraffic"
     """All but those of `IDLE_LINK_EVENTS`."""
+    EVENTS_BEYOND_RECONNECTING = "eventsBeyondReconnecting"
+    """The link is tested while the service reconnects, which does not work with all events."""
     ERRORS_OF_UNKNOWN_PROTOCOL = "errorsOfUnknownProtocol"
     ERRORS_OF_UNSUPPORTED_PROTOCOL = "errorsOfUnsupportedProtocol"
     ERRORS_WITHOUT_CONSENT = "errorsWithoutConsent"
+    ERRORS_UNDER_TLS = "errorsUnderTls"
     FAILOVER_WITHOUT_CONNECTIONS = "failoverWithoutConnections"
+    REPLICAS_WITH_ROLES = "replicasWithRoles"
+    REPLICAS_NOT_CHOSEN = "replicasNotChosen"
     RESTART_WITHOUT_CONSENT = "restartWithoutConsent"
     RESTART_OF_SYSTEM_PROGRAM = "restartOfSystemProgram"
     RESTART_WITHOUT_SUPERVISOR = "restartWithoutSupervisor"
@@ -30,17 +36,23 @@ class LeftOut(StrEnum):
     START_TAKES_DOWN_OTHERS = "startTakesDownOthers"
 
 
+_REASONS_OF_REPLICAS: Final = {
+    Replicas.HAVE_ROLES: LeftOut.REPLICAS_WITH_ROLES,
+    Replicas.NOT_CHOSEN: LeftOut.REPLICAS_NOT_CHOSEN,
+}
+"""That a dependency with one instance cannot lose one of several needs no explanation."""
+
+
 def left_out_events(plan: ServicePlan, dependency: Dependency) -> set[LeftOut]:
     """Return one reason for each event that a dependency does not get."""
     if plan.lacks_traffic(dependency):
-        return {LeftOut.EVENTS_WITHOUT_TRAFFIC}
+        reconnects = plan.reconnected_for(dependency)
+        return {LeftOut.EVENTS_BEYOND_RECONNECTING if reconnects else LeftOut.EVENTS_WITHOUT_TRAFFIC}
     reasons = set()
-    if dependency.protocol is None:
-        reasons.add(LeftOut.ERRORS_OF_UNKNOWN_PROTOCOL)
-    elif not dependency.has_error_fault:
-        reasons.add(LeftOut.ERRORS_OF_UNSUPPORTED_PROTOCOL)
-    elif Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency):
-        reasons.add(LeftOut.ERRORS_WITHOUT_CONSENT)
+    if errors_reason := _why_no_errors(plan, dependency):
+        reasons.add(errors_reason)
+    if replicas_reason := _REASONS_OF_REPLICAS.get(plan.replicas_of(dependency)):
+        reasons.add(replicas_reason)
     if not dependency.has_lasting_connections:
         reasons.add(LeftOut.FAILOVER_WITHOUT_CONNECTIONS)
     if restart_reason := _why_no_restart(plan, dependency):
@@ -54,6 +66,18 @@ def left_out_events(plan: ServicePlan, dependency: Dependency) -> set[LeftOut]:
     if start_reason := _why_no_start_during_outage(plan):
         reasons.add(start_reason)
     return reasons
+
+
+def _why_no_errors(plan: ServicePlan, dependency: Dependency) -> LeftOut | None:
+    if plan.reconnected_for(dependency):
+        return LeftOut.EVENTS_BEYOND_RECONNECTING
+    if dependency.protocol is None:
+        return LeftOut.ERRORS_OF_UNKNOWN_PROTOCOL
+    if not dependency.has_error_fault:
+        return LeftOut.ERRORS_OF_UNSUPPORTED_PROTOCOL
+    if Consent.CLOSE_DATABASE_CONNECTIONS in plan.missing_consents(dependency):
+        return LeftOut.ERRORS_WITHOUT_CONSENT
+    return LeftOut.ERRORS_UNDER_TLS if plan.is_hidden_by_tls(dependency) else None
 
 
 def _why_no_restart(plan: ServicePlan, dependency: Dependency) -> LeftOut | None:

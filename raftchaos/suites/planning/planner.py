@@ -51,11 +51,15 @@ def plan_service(
     audit = _decode(settings.audit)
     bound_services = {bound for each in (name, *tested) for bound in system.bound_to(each)}
     listed_services = {system.full_name(each.name) for each in suite.services or ()}
+    dependencies = [
+        _dependency(links.get(each) or _unseen_link(service, each, system), settings, system)._replace(
+            may_be_disconnected=not exclusions.excludes_outage(name, each)
+        )
+        for each in tested
+    ]
     return ServicePlan(
         service=service,
-        dependencies=[
-            _dependency(links.get(each) or _unseen_link(service, each, system), settings, system) for each in tested
-        ],
+        dependencies=dependencies,
         application=application,
         objectives=settings.objectives,
         checks=suite.checks,
@@ -130,6 +134,11 @@ def _dependency(link: SeenLink, settings: ServiceSettings, system: SeenSystem) -
         list_index=settings.dependencies.index(name),
         is_system_program=server is not None and is_system_program(server),
         bound_services=system.bound_to(name),
+        is_quiet=link.is_quiet,
+        is_encrypted=link.is_encrypted,
+        instance_count=link.instance_count,
+        instance_choice=link.instance_choice,
+        name_server_count=link.name_server_count,
     )
 
 

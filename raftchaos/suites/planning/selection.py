@@ -101,6 +101,11 @@ class Exclusions:
             return True
         return self._skipped.selects(service, dependency, event) or self.reaches_protected(service, dependency, event)
 
+    def excludes_outage(self, service: str, dependency: str) -> bool:
+        """Return whether either of the events that close a link's connections is excluded."""
+        outages = (CellEvent.SHORT_OUTAGE, CellEvent.LONG_OUTAGE)
+        return any(self.excludes_cell(service, dependency, event) for event in outages)
+
     def reaches_protected(self, service: str, dependency: str | None, event: CellEvent | None) -> bool:
         """Return whether an event breaks more connections than those of its link, and a protected service has some."""
         if self._shares_protected_address(service, dependency):
@@ -133,7 +138,8 @@ class Exclusions:
         if fault.common.external_host is not None:
             hosts.append(fault.common.external_host)
         on_hosts = (name for host in hosts for name in self._system.all_names(host))
-        return any(map(self.is_protected, (fault.common.service, fault.common.dependency, *on_hosts)))
+        names = (fault.common.service, fault.common.dependency, *fault.common.reconnected, *on_hosts)
+        return any(map(self.is_protected, names))
 
     def _cuts_off_protected(self, fault: ResolvedFault) -> bool:
         """Return whether a fault breaks the connections of something protected that it does not name."""

@@ -28,7 +28,7 @@ from raftchaos.onboarding.experiments import APPLICATION_FILE_NAME
 from raftchaos.onboarding.http_request import Json
 from raftchaos.probes.catalog import service
 from raftchaos.suites.planning import cell_checks
-from raftchaos.suites.planning.dependency_events import EVENT_BUILDERS, IDLE_LINK_EVENTS, Event, fault_step
+from raftchaos.suites.planning.dependency_events import Event, events_of, fault_step
 from raftchaos.suites.planning.literal_text import literal_spec
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 
@@ -70,11 +70,8 @@ class PlannedExperiment(NamedTuple):
 def plan_experiments(plan: ServicePlan) -> Iterator[PlannedExperiment]:
     """Yield an experiment for each event that applies to a dependency, and one that cuts off an instance."""
     for dependency in plan.dependencies:
-        for fault, build_event in EVENT_BUILDERS.items():
-            if plan.lacks_traffic(dependency) and fault not in IDLE_LINK_EVENTS:
-                continue
-            if event := build_event(plan, dependency):
-                yield _dependency_experiment(plan, dependency, fault, event)
+        for fault, event in events_of(plan, dependency):
+            yield _dependency_experiment(plan, dependency, fault, event)
     if can_cut_off_instance(plan.service):
         yield _instance_experiment(plan)
 

@@ -1,11 +1,14 @@
 """The facts about a running service and its dependencies, from discovery and from the user's settings."""
 
 from collections.abc import Mapping, Sequence
+from enum import Enum, auto
 from typing import Final, NamedTuple
 
 from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.experiments.suite_plan import CheckSettings
+from raftchaos.faults.parameters.network_parameters import MAX_RECONNECTED, is_dns_name
 from raftchaos.faults.results.inventory import ServiceKind
+from raftchaos.faults.results.service_map import InstanceChoice
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.http_request import Json
 
@@ -17,6 +20,8 @@ RESTART_SECONDS: Final = 180
 """The longest wait for a restart: twice the time after which systemd kills a unit that does not stop."""
 ERROR_FAULTS: Final[Mapping[str | None, tuple[str, Json]]] = {
     "http": ("http_error", {"statusCode": 503}),
+    "http2": ("http_error", {"statusCode": 503}),
+    "grpc": ("grpc", {"status": "UNAVAILABLE"}),
     "redis": ("redis_error", {"error": "loading"}),
     "postgresql": ("postgresql_error", {"error": "query_canceled", "match": {"query": "*"}}),
     "mysql": ("mysql_error", {"error": "interrupted", "match": {"query": "*"}}),
@@ -32,6 +37,22 @@ READ_ONLY_FAULTS: Final[Mapping[str | None, tuple[str, str]]] = {
 }
 """The fault and the error of a demoted primary, for each protocol whose clients do not discover the new one."""
 _PROTOCOLS_WITH_OPTIONAL_TLS: Final = ("postgresql", "mysql")
+_PROTOCOLS_WITH_ROLES: Final = frozenset({"redis", "postgresql", "mysql", "mongodb", "kafka", "memcached"})
+"""The protocols whose servers are primaries or shards. Their cluster moves no role for a fault that one client sees."""
+_WEB_PROTOCOLS: Final = frozenset({"http", "https", "http2", "grpc"})
+
+
+class Replicas(Enum):
+    """What is known of whether the other instances of a dependency can replace one."""
+
+    KNOWN = auto()
+    POSSIBLE = auto()
+    """They may be shards, or there may be no other. Only a service that goes on without one settles it."""
+    HAVE_ROLES = auto()
+    NOT_CHOSEN = auto()
+    """The service was not seen to know more than one address."""
+    NONE = auto()
+    """There is only one instance, or one virtual address."""
 
 
 class Dependency(NamedTuple):
@@ -68,6 +89,20 @@ class Dependency(NamedTuple):
     """Whether it belongs to the platform. A restart of Docker, for one, would take down every container."""
     bound_services: tuple[str, ...] = ()
     """The services that systemd takes down with its restart."""
+    is_quiet: bool = False
+    """Whether its connections carried nothing while they were watched. Unlike idle ones, they may have just before."""
+    may_be_disconnected: bool = True
+    """Whether the suite allows an outage of this link, so that another link's cell may close its connections."""
+    is_encrypted: bool = False
+    instance_count: int = 1
+    instance_choice: InstanceChoice | None = None
+    name_server_count: int = 0
+
+    @property
+    def port_of_ip_address(self) -> str | None:
+        """The port in its name, if that is ADDRESS:PORT."""
+        host, _, port = self.name.rpartition(":")
+        return port if host and port.isdigit() and not is_dns_name(host) else None
 
     @property
     def can_be_restarted(self) -> bool:
@@ -184,6 +219,40 @@ class ServicePlan(NamedTuple):
         """Return whether a link will be idle during the experiments. An audit gives work to a service without any."""
         may_wait_for_jobs = not self.service.listens or all(other.is_idle for other in self.dependencies)
         return dependency.is_idle and not (self.has_audit and may_wait_for_jobs)
+
+    def reconnected_for(self, dependency: Dependency) -> list[Dependency]:
+        """Return the busy links whose connections are closed under the faults of one that seems to be unused.
+
+        A service may call Sentinel, a registry or a store of sessions only when it has to connect to something else.
+        """
+        if not (dependency.is_quiet or dependency.is_idle):
+            return []
+        may_close_any = Consent.CLOSE_DATABASE_CONNECTIONS in self.consents
+        busy = (each for each in self.dependencies if not (each.is_quiet or each.is_idle))
+        closable = (each for each in busy if each.may_be_disconnected and (may_close_any or each.speaks_http))
+        return [each for each in closable if each.has_lasting_connections][:MAX_RECONNECTED]
+
+    def replicas_of(self, dependency: Dependency) -> Replicas:
+        """Return whether the service can be expected to go on without one instance of a dependency."""
+        if dependency.instance_count <= 1:
+            # A member of a quorum without a peer is known only by its address, and each that is called is a link.
+            port = dependency.port_of_ip_address
+            if dependency.instance_choice is not InstanceChoice.QUORUM or port is None or not dependency.is_quiet:
+                return Replicas.NONE
+            has_others = any(each != dependency and each.port_of_ip_address == port for each in self.dependencies)
+            return Replicas.KNOWN if has_others else Replicas.POSSIBLE
+        if dependency.instance_choice is InstanceChoice.QUORUM:
+            return Replicas.KNOWN
+        if (dependency.protocol or "").removesuffix("+tls") in _PROTOCOLS_WITH_ROLES:
+            return Replicas.HAVE_ROLES
+        if dependency.instance_choice is None:
+            return Replicas.NOT_CHOSEN
+        is_web_name = dependency.instance_choice is InstanceChoice.NAME and dependency.protocol in _WEB_PROTOCOLS
+        return Replicas.KNOWN if is_web_name else Replicas.POSSIBLE
+
+    def is_hidden_by_tls(self, dependency: Dependency) -> bool:
+        """Return whether the calls to a database were seen to use TLS, which the user has not allowed to turn off."""
+        return dependency.is_encrypted and Consent.DISABLE_TLS in self.missing_consents(dependency)
 
     def unconsented(self, bound_services: Sequence[str]) -> list[str]:
         """Return those of the services that go down with a restart which may not be restarted."""

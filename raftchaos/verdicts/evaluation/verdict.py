@@ -21,6 +21,7 @@ from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.reasons.assertions import JobsNotDone
 from raftchaos.experiments.reasons.execution import (
     AmountNotReached,
+    ClientHabit,
     ContinuedWithoutNodes,
     DependencyStayedDown,
     ErrorsDoNotApply,
@@ -28,6 +29,7 @@ from raftchaos.experiments.reasons.execution import (
     FaultFellShort,
     FaultMissedService,
     FaultNotReverted,
+    InstanceMayBeNeeded,
     MissingEvidence,
     NoConditionHeld,
     NoNodeMatched,
@@ -41,13 +43,15 @@ from raftchaos.experiments.reasons.execution import (
     TargetPartlyMissed,
 )
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
-from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
-from raftchaos.experiments.reasons.steady_state import NotRecovered, RecoveryUnknown, TargetLost
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult, Suspect
+from raftchaos.experiments.reasons.steady_state import NotRecovered, NotRecoveredUnderFault, RecoveryUnknown, TargetLost
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
+from raftchaos.faults.results.counters import CLOSED_OTHERS_COUNTER
 from raftchaos.faults.spec.redirect_steps import selection_of
 from raftchaos.faults.spec.registry import traits_of
 from raftchaos.faults.spec.resolved import ResolvedStep
+from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.proxy.results.coverage import CAUSES_WITH_SOURCES, Coverage, MissCause
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, EXIT_CODE_COUNTER, STILL_DOWN_COUNTER
@@ -100,6 +104,8 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
         conclusion = _without_recovery(conclusion, stayed_down)
     elif evaluation.service_finding is not None:
         conclusion = _with_service_finding(progress, conclusion, evaluation.service_finding)
+    if needed := _find_needed_instance(progress, evaluation, conclusion):
+        conclusion = Conclusion(conclusion.status, Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, needed))
     waiting_jobs = next((each.reason for each in evaluation.assertions if isinstance(each.reason, JobsNotDone)), None)
     if waiting_jobs and waiting_jobs not in conclusion.explanation.reasons:
         conclusion = conclusion._replace(explanation=conclusion.explanation.extended(waiting_jobs))
@@ -134,6 +140,26 @@ def _with_service_finding(progress: Progress, conclusion: Conclusion, finding: S
     if has_bad_redirect and finding.cause not in (ServiceCause.EXITED, ServiceCause.CRASHED):
         return conclusion
     return Conclusion(status, Verdict.FAILED, Explanation.of(ReasonCategory.STEADY_STATE, finding))
+
+
+def _find_needed_instance(
+    progress: Progress, evaluation: Evaluation, conclusion: Conclusion
+) -> InstanceMayBeNeeded | None:
+    """Return the doubt about a service whose only failure is that it needed an instance which may be a shard."""
+    if conclusion.verdict is not Verdict.FAILED or evaluation.recovery_failure:
+        return None
+    match conclusion.explanation.reasons:
+        case [NotRecoveredUnderFault(step=name) | ServiceFinding(cause=ServiceCause.WORK_STOPPED, step=name), *_]:
+            steps = (step for step in progress.task.orchestration.steps if step.name == name)
+            doubts = (
+                InstanceMayBeNeeded(str(fault.common.called), step.name)
+                for step in steps
+                for fault in step.faults
+                if step.until_recovered and fault.parameters.get("mayBeNeeded")
+            )
+            return next(doubts, None)
+        case _:
+            return None
 
 
 def _cause_in(reason: AnyReason) -> ServiceCause | None:
@@ -265,7 +291,10 @@ def _verdict(progress: Progress, evaluation: Evaluation) -> tuple[Verdict, Expla
         return Verdict.FAILED, Explanation.of(None, *breaking_points, evaluation.fault_summary)
 
     if evidence_gap := missing_evidence(
-        progress, evaluation.service_finding, connects_for_each_call=evaluation.connects_for_each_call
+        progress,
+        evaluation.service_finding,
+        connects_for_each_call=evaluation.connects_for_each_call,
+        is_link_idle=evaluation.service_suspect is Suspect.IDLE_LINK,
     ):
         return Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, evidence_gap)
     if evaluation.inconclusive_reason:
@@ -385,7 +414,9 @@ def inapplicable_steps(progress: Progress, finding: ServiceFinding | None) -> di
         causes = {miss.cause for coverage in coverages for miss in coverage.could_not_be_affected}
         has_calls = any(each.not_matched for each in coverages)
         if causes == {MissCause.TLS}:
-            inapplicable[index] = ErrorsDoNotApply(fault.type, step.name, "encrypts")
+            has_refused_plaintext = Consent.DISABLE_TLS in progress.task.orchestration.consents
+            habit: ClientHabit = "requiresTls" if has_refused_plaintext else "encrypts"
+            inapplicable[index] = ErrorsDoNotApply(fault.type, step.name, habit)
         elif finding.only_listens and not (causes or has_calls):
             inapplicable[index] = ErrorsDoNotApply(fault.type, step.name, "onlyListens")
         elif has_calls and not causes and step.until_recovered and fault.parameters.get("onlyOpenConnections"):
@@ -396,22 +427,63 @@ def inapplicable_steps(progress: Progress, finding: ServiceFinding | None) -> di
 def _unreached_event(
     progress: Progress, inapplicable: Mapping[int, ErrorsDoNotApply]
 ) -> ErrorsDoNotApply | FaultMissedService | None:
-    """Return the first of these steps that the task cannot do without. A failover can lack its read-only step.
+    """Return the first of these steps that the task cannot do without.
 
-    Only a service that makes no calls cannot get an error. Real errors also arrive through TLS, and a name server is
-    also needed behind a cache.
+    A failover can lack its read-only step, and a cache may outlast the loss of one name server. An event does not apply
+    to a service that makes no calls, or that insists on TLS whatever the user allows. A cache or an option for TLS only
+    keeps the fault away.
     """
     for index, reason in inapplicable.items():
         (fault,) = progress.task.orchestration.steps[index].faults
-        if index == 0 or not fault.parameters.get("onlyOpenConnections"):
-            if reason.habit == "onlyListens":
-                return reason
-            return FaultMissedService(reason.fault, reason.step, reason.habit)
+        is_read_only_step = index > 0 and fault.parameters.get("onlyOpenConnections")
+        is_first_server_step = len(progress.task.orchestration.steps) > len(inapplicable) and fault.spares_others
+        if is_read_only_step or is_first_server_step:
+            continue
+        if reason.habit == "onlyListens" or reason.habit == "requiresTls" or reason.habit == "needsNoLink":
+            return reason
+        return FaultMissedService(reason.fault, reason.step, reason.habit)
     return None
 
 
+def _find_needless_link(progress: Progress, *, is_link_idle: bool) -> ErrorsDoNotApply | None:
+    """Return the evidence that a service does not call a dependency even when it has to reconnect to its others.
+
+    The first step may count an idle connection that it has closed, so the last one decides.
+    """
+    steps = progress.task.orchestration.steps
+    effects_by_step: dict[int, list[Mapping[str, int]]] = {}
+    for run in progress.counted_runs:
+        effects_by_step.setdefault(run.id.step, []).extend(run.effects[:1])
+    fault = steps[-1].faults[0]
+    # Another instance may be in use, so all steps count for a fault on one.
+    indexes = range(len(steps)) if fault.spares_others else [len(steps) - 1]
+    effects = [effect for index in indexes for effect in effects_by_step.get(index, ())]
+    if not effects or not all(effect.get(CLOSED_OTHERS_COUNTER) for effect in effects):
+        return None
+    counter = "packets_out" if traits_of(fault.type).counts_open_connections else AFFECTED_COUNTER
+    if is_link_idle or not any(effect.get(counter) for effect in effects):
+        return ErrorsDoNotApply(fault.type, steps[-1].name, "needsNoLink")
+    return None
+
+
+def _is_instance_unused(progress: Progress, step: ResolvedStep) -> bool:
+    """Return whether a step concerns one instance, and the service has met the same fault at another."""
+    fault = step.faults[0]
+    if fault.common.instance is None:
+        return False
+    steps = progress.task.orchestration.steps
+    alike = [run for run in progress.counted_runs if steps[run.id.step].faults[0].type == fault.type]
+    # A service that was given a single address has left that for good.
+    has_one_address = all(each.faults[0].common.instance == 1 for each in steps)
+    return effect_count(list(progress.counted_runs) if has_one_address else alike, 0) > 0
+
+
 def missing_evidence(
-    progress: Progress, finding: ServiceFinding | None = None, *, connects_for_each_call: bool = False
+    progress: Progress,
+    finding: ServiceFinding | None = None,
+    *,
+    connects_for_each_call: bool = False,
+    is_link_idle: bool = False,
 ) -> MissingEvidence | TargetLost | None:
     """Return the first reason why the faults did not really test the service, or None if they did.
 
@@ -422,6 +494,7 @@ def missing_evidence(
     steps = progress.task.orchestration.steps
     if progress.runs and all(run.reason == run_reasons.CONDITION_FALSE for run in progress.runs):
         return NoConditionHeld()
+    needless_link = _find_needless_link(progress, is_link_idle=is_link_idle)
     runs_by_step: dict[tuple[int, int], list[Run]] = {}
     for run in progress.counted_runs:
         if run.reason != run_reasons.CONDITION_FALSE and not bisection.is_superseded_stage(progress, run.id.step):
@@ -442,13 +515,16 @@ def missing_evidence(
         ):
             return StepCutShort(step_name, cut_reason)
         weak_fault = None if index in inapplicable else _first_weak_fault(progress.task, steps[index], runs)
+        has_no_effect = isinstance(weak_fault, FaultAffectedNothing | NoOpenConnection)
+        if has_no_effect and (needless_link or _is_instance_unused(progress, steps[index])):
+            continue
         if isinstance(weak_fault, NoOpenConnection) and not connects_for_each_call:
             return FaultMissedService(weak_fault.fault, weak_fault.step, "hasNoConnection")
         # A service that has reacted to the first fault by avoiding its dependency cannot meet the later ones.
         is_avoided = index > 0 and finding is not None and finding.cause is ServiceCause.DEPENDENCY_AVOIDED
         if weak_fault and not (is_avoided and isinstance(weak_fault, FaultAffectedNothing)):
             return weak_fault
-    return _unreached_event(progress, inapplicable)
+    return needless_link or _unreached_event(progress, inapplicable)
 
 
 def _was_restarting(loss: TargetLost, finding: ServiceFinding | None) -> bool:

@@ -23,6 +23,7 @@ SERVER_IPV4 = TwoHosts.THERE[0]
 PACKET_FAULTS: dict[str, dict[str, Any]] = {
     "dead_connections": {"ports": 6000},
     "dns_failure": {"servers": [SERVER_IPV4]},
+    "frozen_server": {"ports": 6000},
     "network_bandwidth": {"hosts": SERVER_IPV4},
     "network_delay": {"hosts": SERVER_IPV4, "delayMs": 100},
     "packet_loss": {"hosts": SERVER_IPV4},

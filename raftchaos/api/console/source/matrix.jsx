@@ -15,6 +15,7 @@ const EVENT_LABELS = {
   down: "long outage",
   restart: "restart",
   failover: "failover",
+  "replica-loss": "replica down",
   "new-address": "new address",
   "dns-failure": "DNS fails",
   "start-during-outage": "start during outage",

@@ -64,6 +64,38 @@ async def test_an_outage_resets_an_idle_connection_at_both_ends(
     assert is_working(pairs.connect(address))
 
 
+async def test_a_server_that_disappears_resets_old_connections_and_ignores_new_ones(
+    pairs: SocketPairs, make: FaultFactory, address: str
+) -> None:
+    idle = pairs.connect(address)
+    fault = make("packet_reject", hosts=address.removeprefix("::ffff:"), ports=SERVER_PORT, ignoreNewConnections=True)
+    await fault.inject()
+    assert [wait_for_error(end) for end in idle] == [ConnectionResetError, ConnectionResetError]
+    with pytest.raises(TimeoutError):
+        pairs.connect(address)
+    assert (await fault.revert())["closed"] == 1
+    assert is_working(pairs.connect(address))
+
+
+async def test_a_frozen_server_accepts_and_acknowledges_but_neither_answers_nor_closes(
+    pairs: SocketPairs, make: FaultFactory, address: str
+) -> None:
+    old = pairs.connect(address)
+    fault = make("frozen_server", hosts=address.removeprefix("::ffff:"), ports=SERVER_PORT)
+    await fault.inject()
+    new = pairs.connect(address)
+    for pair in (old, new):
+        pair.client.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 1000)
+        pair.client.send(b"?")
+        assert pair.server.recv(1) == b"?"
+    old.server.send(b"!")
+    new.server.close()
+    assert [wait_for_error(pair.client) for pair in (old, new)] == [None, None]
+    assert [is_silent(pair.client) for pair in (old, new)] == [True, True]
+    assert (await fault.revert())["affected"] > 0
+    assert is_working(pairs.connect(address))
+
+
 async def test_an_outage_resets_the_server_of_a_connection_that_is_opened_as_it_begins(
     pairs: SocketPairs, make: FaultFactory
 ) -> None:

@@ -39,7 +39,8 @@ def test_the_short_outage_is_repeated() -> None:
 )
 def test_the_length_of_the_long_outage(outage_seconds: int | None, step_seconds: int, expected: int) -> None:
     plan = plan_for()._replace(outage_seconds=outage_seconds, step_seconds=step_seconds)
-    refusal, silence = steps_of(plan, FaultKind.DOWN)
+    refusal, silence, disappearance = steps_of(plan, FaultKind.DOWN)
+    assert disappearance.faults[0].parameters["ignoreNewConnections"] is True
     assert (refusal.scenario, refusal.duration_seconds, silence.scenario) == ("packet_reject", expected, "partition")
 
 
@@ -51,6 +52,21 @@ def test_read_only_connections_need_the_consent(protocol: str) -> None:
     silent, read_only = steps_of(plan._replace(consents=CONSENTS), FaultKind.FAILOVER)
     assert (silent.scenario, read_only.scenario) == ("dead_connections", f"{protocol}_error")
     assert read_only.faults[0].parameters["onlyOpenConnections"] is True
+
+
+@pytest.mark.parametrize(("protocol", "fault_type"), [("grpc", "grpc"), ("http2", "http_error")])
+def test_the_errors_of_http2_need_the_consent_since_streams_may_be_open(protocol: str, fault_type: str) -> None:
+    plan = plan_for(protocol)
+    assert LeftOut.ERRORS_WITHOUT_CONSENT in left_out_events(plan, *plan.dependencies)
+    assert [step.scenario for step in steps_of(plan._replace(consents=CONSENTS), FaultKind.ERRORS)] == [fault_type]
+
+
+def test_an_encrypted_database_gets_errors_only_if_tls_may_be_turned_off() -> None:
+    plan = ServicePlan(SHOP, [Dependency("db", "postgresql", "a", is_encrypted=True)], consents=CONSENTS)
+    assert FaultKind.ERRORS not in {experiment.position.fault for experiment in plan_experiments(plan)}
+    assert LeftOut.ERRORS_UNDER_TLS in left_out_events(plan, *plan.dependencies)
+    assert [step.scenario for step in steps_of(plan, FaultKind.FAILOVER)] == ["dead_connections"]
+    assert steps_of(plan._replace(consents=CONSENTS | {Consent.DISABLE_TLS}), FaultKind.ERRORS)
 
 
 def test_other_protocols_have_no_read_only_step() -> None:

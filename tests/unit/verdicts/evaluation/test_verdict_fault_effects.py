@@ -167,3 +167,44 @@ def test_a_step_may_end_while_an_observed_service_restarts(lost_ms: int, restart
     )
     finding = ServiceFinding("shop", ServiceResult.RESUMED, ServiceCause.WORK_RESUMED, restarts=restarts)
     assert (missing_evidence(Progress(task, [run]), finding) is not None) == is_gap
+
+
+def gap_of_steps(*faults_and_effects: tuple[ResolvedFault, dict[str, int]], consents: tuple[str, ...] = ()) -> object:
+    """Return what is missing after one step for each fault, which an observed service has survived."""
+    steps = [step(f"step {index}", faults=(fault,)) for index, (fault, _) in enumerate(faults_and_effects)]
+    task = Task("t", orchestration("parallel", *steps, consents=consents), ("a",), 1, 1, 1)
+    runs = [
+        Run(RunId("t", 1, index, "a", 1), RunStatus.SUCCEEDED, "a", effects=(effect,))
+        for index, (_, effect) in enumerate(faults_and_effects)
+    ]
+    finding = ServiceFinding(probe="shop", result=ServiceResult.SURVIVED, cause=ServiceCause.REQUESTS_WELL)
+    return missing_evidence(Progress(task, runs), finding)
+
+
+def test_a_service_need_not_use_every_instance_but_must_meet_each_kind_of_fault() -> None:
+    down = [ResolvedFault("packet_reject", {"dependency": "api", "instance": number}) for number in (1, 2)]
+    frozen = ResolvedFault("frozen_server", {"dependency": "api", "instance": 1})
+    steps = [(down[0], NO_TRAFFIC), (down[1], ONE_CONNECTION)]
+    assert gap_of_steps(*steps, (frozen, ONE_CONNECTION)) is None
+    assert gap_of_steps(*steps, (frozen, NO_TRAFFIC)) == FaultAffectedNothing("frozen_server", "step 2")
+
+
+def test_a_link_is_needless_only_if_the_service_had_to_reconnect() -> None:
+    fault = ResolvedFault("packet_reject", {"dependency": "sentinel", "reconnect": {"dependencies": ["redis"]}})
+    met = (fault, {"affected": 1, "closed_others": 2})
+    unmet = (fault, {"affected": 0, "closed_others": 2})
+    assert gap_of_steps(met, met) is None
+    assert gap_of_steps(met, unmet) == ErrorsDoNotApply(fault.type, "step 1", "needsNoLink")
+    assert gap_of_steps(met, (fault, NO_TRAFFIC)) == FaultAffectedNothing(fault.type, "step 1")
+
+
+def test_errors_do_not_apply_to_a_client_that_refuses_to_do_without_tls() -> None:
+    errors = ResolvedFault("postgresql_error", {"dependency": "db"}, is_redirected=True)
+    gap = gap_of_steps((errors, {"unreadable_tls": 2}), consents=("disableTls",))
+    assert gap == ErrorsDoNotApply(errors.type, "step 0", "requiresTls")
+
+
+def test_a_cache_may_outlast_the_loss_of_the_first_name_server() -> None:
+    first = (ResolvedFault("dns_failure", {"service": "shop", "onlyFirstServer": True}), NO_TRAFFIC)
+    assert gap_of_steps(first, (ResolvedFault("dns_failure", {"service": "shop"}), ONE_CONNECTION)) is None
+    assert gap_of_steps(first) == FaultMissedService("dns_failure", "step 0", "looksUpNothing")
