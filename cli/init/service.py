@@ -4,6 +4,7 @@ import asyncio
 import shlex
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -77,6 +78,11 @@ from raftchaos.suites.planning.service_experiments import PlannedExperiment, can
 from raftchaos.suites.planning.service_plan import READ_ONLY_FAULTS, ServicePlan
 from raftchaos.suites.planning.unread_fronts import find_unread_fronts
 from raftchaos.suites.report.matrix_text import EVENT_LABELS
+
+_NO_REPLICAS: Final = {
+    LeftOut.REPLICAS_WITH_ROLES: "its instances may be primaries or shards, which one client's fault does not move",
+    LeftOut.REPLICAS_NOT_CHOSEN: "the service was seen to know only one of its instances",
+}
 
 
 def init_service(
@@ -325,7 +331,19 @@ def plan_notes(plan: ServicePlan) -> list[str]:
         if LeftOut.EVENTS_WITHOUT_TRAFFIC in left_out:
             notes.append(
                 f"{dependency.name} gets only the short outage, because the connections to it carried no traffic. "
-                f"If they do at times, add --force, and {WATCH_HINT}"
+                f"If they do at times, add --force, and {WATCH_HINT}. If it is called only on reconnecting, "
+                f"add --force --allow {Consent.CLOSE_DATABASE_CONNECTIONS}"
+            )
+        elif LeftOut.EVENTS_BEYOND_RECONNECTING in left_out:
+            others = format_names([other.name for other in plan.reconnected_for(dependency)])
+            notes.append(
+                f"{subject}, because the connections to it carried no traffic. It may be called only on reconnecting, "
+                f"so its other events close the connections to {others}"
+            )
+        elif LeftOut.ERRORS_UNDER_TLS in left_out:
+            notes.append(
+                f"{subject}, because the calls are encrypted. If both ends can do without TLS, "
+                f"add --force --allow {Consent.DISABLE_TLS}"
             )
         elif LeftOut.ERRORS_OF_UNKNOWN_PROTOCOL in left_out:
             notes.append(
@@ -346,6 +364,8 @@ def plan_notes(plan: ServicePlan) -> list[str]:
             )
         if LeftOut.FAILOVER_WITHOUT_CONNECTIONS in left_out:
             notes.append(f"{dependency.name} gets no failover, because no connection to it stayed open")
+        causes = (cause for reason, cause in _NO_REPLICAS.items() if reason in left_out)
+        notes += [f'{dependency.name} gets no "replica down", because {cause}' for cause in causes]
     return notes
 
 

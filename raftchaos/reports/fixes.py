@@ -112,6 +112,22 @@ def send_http2_pings(names: str) -> str:
     )
 
 
+def use_other_instances(names: str) -> str:
+    """Return the advice for a client that keeps calling the one instance of a dependency that is lost."""
+    return (
+        f"Give the client all instances of {names}, and make it try the next one after a timeout as well as after a "
+        "refused connection. Keep calls away from an instance that has just failed, or check its health with a request."
+    )
+
+
+def use_other_name_servers() -> str:
+    """Return the advice for a service that suffers while the first of its name servers is lost."""
+    return (
+        "Make lookups turn to the next name server sooner, as with `options timeout:1` in /etc/resolv.conf, "
+        "or use a local caching resolver, which remembers the server that answers."
+    )
+
+
 def end_retry_storm(names: str) -> str:
     """Return the fix for a service whose retries outlast the fault that has caused them."""
     return (

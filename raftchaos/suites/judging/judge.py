@@ -18,6 +18,7 @@ from raftchaos.experiments.cells import (
 from raftchaos.experiments.reasons.execution import (
     DependencyStayedDown,
     ErrorsDoNotApply,
+    InstanceMayBeNeeded,
     NoOpenConnection,
 )
 from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect
@@ -186,6 +187,8 @@ def _why_unknown(report: TaskReport) -> CellFinding:
     """Return why a task has neither passed nor failed, or why its failure is not that of the service."""
     if evidence.has_reason(report, DependencyStayedDown):
         return CellFinding.DEPENDENCY_STAYED_DOWN
+    if evidence.has_reason(report, InstanceMayBeNeeded):
+        return CellFinding.INCONCLUSIVE
     if report.task.reason_category is ReasonCategory.UNHEALTHY_BASELINE:
         return CellFinding.SLOW_BEFORE if evidence.was_only_slow(report) else CellFinding.UNHEALTHY_BEFORE
     observed = evidence.observed_service(report)

@@ -297,6 +297,10 @@ def _advise_on_suspect(suspect: Suspect, cause: ServiceCause, dependency: str) -
             return fixes.limit_unacknowledged_data(dependency)
         case Suspect.HTTP2_WITHOUT_PINGS:
             return fixes.send_http2_pings(dependency)
+        case Suspect.NEEDS_EVERY_INSTANCE:
+            return fixes.use_other_instances(dependency)
+        case Suspect.NEEDS_FIRST_NAME_SERVER:
+            return fixes.use_other_name_servers()
         case Suspect.FAILED_LOOKUP:
             return fixes.forget_failed_lookups()
         case Suspect.FAILED_START if cause is ServiceCause.EXITED:

@@ -63,7 +63,7 @@ def find_failure(
         until_ms = next_start_ms if fault.kind is PeriodKind.ONE_SHOT else fault.end_ms + SECOND_MS
         under_fault = between(step_seconds, 0, until_ms)
         outage = None
-        if expectations.dependency is not None and expectations.watcher is None:
+        if expectations.dependency is not None and expectations.watcher is None and not fault.closes_other_links:
             tolerated_ms = expectations.unrelated_outage_ms
             outage = answers.find_unrelated_outage(under_fault, baseline.seconds, baseline.routes, tolerated_ms)
         if outage is None and expectations.tolerated_outage_ms is not None:
@@ -141,12 +141,19 @@ def _strongest_claim(
     is_worker = has_worked and not baseline.calling_routes
     is_judged_by_answers = must_keep_answering and bool(requests) and not unread_clients.find_ports(seconds, baseline)
     has_answered_without_dependency = bool(requests) and expectations.dependency is None
-    if (is_worker and not is_judged_by_answers) or has_answered_without_dependency:
+    has_reconnected = any(_has_called_to_reconnect(seconds, fault) for fault in steps)
+    if (is_worker and not is_judged_by_answers) or has_answered_without_dependency or has_reconnected:
         return Evidence(ServiceCause.WORK_RESUMED)
     if requests:
         route, _ = requests.most_common(1)[0]
         return Evidence(ServiceCause.FAULT_NOT_MET, route, total=requests.total())
     return Evidence(ServiceCause.NO_TRAFFIC)
+
+
+def _has_called_to_reconnect(seconds: Sequence[Second], fault: FaultPeriod) -> bool:
+    """Return whether the service called the dependency under a fault that had closed its other connections."""
+    links = (second.link() for second in between(seconds, fault.onset_ms - SECOND_MS, fault.end_ms))
+    return fault.closes_other_links and any(link.attempts or link.messages for link in links)
 
 
 def _find_harm(

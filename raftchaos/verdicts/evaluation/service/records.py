@@ -51,6 +51,8 @@ class PeriodKind(StrEnum):
     """A fault on packets with `until: recovered`. The service has to recover while it lasts."""
     OLD_CONNECTIONS_REFUSING = auto()
     """A fault on a proxy with `until: recovered`. The old connections still carry messages."""
+    INSTANCE_LOST = auto()
+    """A fault with `until: recovered` on one of several servers. The connections to the others stay good."""
     LASTING_ELSEWHERE = auto()
     """A fault with `until: recovered`, as a watcher meets it. Its own connections are not affected."""
     LATE = auto()
@@ -75,6 +77,8 @@ class FaultPeriod(NamedTuple):
     breaks_lookups: bool = False
     spares_new_connections: bool = False
     """Whether the faults act only on the connections that were open at their start."""
+    closes_other_links: bool = False
+    """Whether the service also loses its other connections, so that any route may now need the dependency."""
 
     @property
     def onset_ms(self) -> int:
@@ -84,7 +88,7 @@ class FaultPeriod(NamedTuple):
     @property
     def is_until_recovered(self) -> bool:
         """Whether the service has to recover while the fault lasts."""
-        return self.spoils_old_connections or self.kind is PeriodKind.LASTING_ELSEWHERE
+        return self.spoils_old_connections or self.kind in (PeriodKind.INSTANCE_LOST, PeriodKind.LASTING_ELSEWHERE)
 
     @property
     def spoils_old_connections(self) -> bool:

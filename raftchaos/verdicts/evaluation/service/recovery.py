@@ -30,6 +30,8 @@ GRACE_MS: Final = 3000
 """The time after a limit in which the evidence of a recovery just before the limit arrives."""
 _DISCARD_MS: Final = 5000
 """For how long requests may fail on read-only connections before the service has to close one."""
+_MIN_LOSS_OF_NAME_SERVER_MS: Final = 35_000
+"""Many resolvers keep a name for 30 s, and ask no server meanwhile."""
 
 PROOFS_OF_NO_RECOVERY: Final = (
     ServiceCause.EXITED,
@@ -66,7 +68,8 @@ def judge_recovery(
     now_ms = seconds[-1].end_ms
     is_under_fault = fault.is_until_recovered and now_ms <= fault.end_ms
     since_ms = fault.start_ms if is_under_fault else fault.end_ms
-    if now_ms - since_ms < _MIN_RECOVERY_MS:
+    lacks_instance = is_under_fault and fault.kind is PeriodKind.INSTANCE_LOST
+    if now_ms - since_ms < (_min_loss_ms(fault, expectations) if lacks_instance else _MIN_RECOVERY_MS):
         return Recovery(Evidence(ServiceCause.STILL_OBSERVING))
     limit_ms = expectations.until_recovered_ms if is_under_fault else expectations.recovery_ms
     # A step with `until` may end at its limit, so its last record comes before that.
@@ -75,7 +78,8 @@ def judge_recovery(
     is_after_step = not is_under_fault and fault.kind is not PeriodKind.SWITCH
     is_interim = is_after_step and not expectations.is_last_recovery
     answers_part = answers.judge_recovery(seconds, baseline.routes, fault.onset_ms, since_ms, is_interim=is_interim)
-    if is_after_step and expectations.is_last_recovery and not answers_part.damage:
+    # A client that still gives a lost instance its turn has good answers in between.
+    if (lacks_instance or (is_after_step and expectations.is_last_recovery)) and not answers_part.damage:
         errors = answers.judge_remaining_errors(
             seconds, baseline.routes, fault.onset_ms, since_ms, is_time_over=is_time_over
         )
@@ -112,6 +116,12 @@ def judge_recovery(
     return Recovery(reason, damage=tuple(defect for part in parts for defect in part.damage))
 
 
+def _min_loss_ms(fault: FaultPeriod, expectations: Expectations) -> int:
+    """Return for how long one of several servers must be lost. A service looks well until it calls that one."""
+    wanted_ms = _MIN_LOSS_OF_NAME_SERVER_MS if fault.breaks_lookups else answers.HANG_MS
+    return min(wanted_ms, expectations.until_recovered_ms // 2)
+
+
 def _explain_objection(
     reason: Evidence,
     seconds: Sequence[Second],
@@ -123,10 +133,11 @@ def _explain_objection(
     """Return why a service has not recovered in time, with what its connections and its latest requests add to that."""
     now_ms = seconds[-1].end_ms
     recent = between(seconds, max(since_ms, now_ms - RECENT_MS))
+    is_slow_by_fault = is_under_fault and fault.kind is PeriodKind.INSTANCE_LOST
     if reason.cause in (ServiceCause.STILL_FAILING, ServiceCause.CONTENT_STILL_LOST):
         if is_under_fault and fault.spoils_old_connections and work.holds_old_connections(seconds[-1], fault):
             reason = Evidence(_cause_of_keeping(fault), duration_ms=now_ms - since_ms)
-        elif wait_ms := work.find_slow_server(recent, baseline.seconds):
+        elif not is_slow_by_fault and (wait_ms := work.find_slow_server(recent, baseline.seconds)):
             return Evidence(ServiceCause.SERVER_SLOW, reason.subject, duration_ms=wait_ms)
     is_call_hanging = seconds[-1].link().unacknowledged_ms >= work.UNACKNOWLEDGED_MS
     if reason.cause is ServiceCause.KEPT_DEAD_CONNECTIONS and is_call_hanging:
@@ -162,6 +173,8 @@ def _has_met_fault(seconds: Sequence[Second], fault: FaultPeriod, expectations: 
     """
     if expectations.dependency is None or expectations.watcher is not None:
         return True
+    if fault.kind is PeriodKind.INSTANCE_LOST:
+        return True  # The service may not use this instance. The effects of all steps show whether it has met any.
     if fault.kind is PeriodKind.OLD_CONNECTIONS_DEAD and work.has_closed_no_connection(seconds, fault):
         return False
     return any(second.link().messages for second in between(seconds, fault.start_ms + SECOND_MS))

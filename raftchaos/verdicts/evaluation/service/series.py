@@ -365,6 +365,7 @@ def _fault_periods(task: Task, all_runs: Sequence[Run], service: str | None, nod
             restarts_service=service in step.restarted_services or is_taken_down,
             breaks_lookups=any(traits_of(fault.type).breaks_lookups for fault in step.faults),
             spares_new_connections=all(traits_of(fault.type).counts_open_connections for fault in step.faults),
+            closes_other_links=any(fault.common.reconnected for fault in step.faults),
         )
         periods.append(period)
     periods.sort(key=lambda period: period.start_ms)
@@ -385,6 +386,8 @@ def _period_kind(step: ResolvedStep) -> PeriodKind:
         return PeriodKind.ONE_SHOT
     if not step.until_recovered:
         return PeriodKind.TEMPORARY
+    if all(fault.spares_others for fault in step.faults):
+        return PeriodKind.INSTANCE_LOST
     uses_proxy = any(fault.is_redirected or fault.common.proxies for fault in step.faults)
     return PeriodKind.OLD_CONNECTIONS_REFUSING if uses_proxy else PeriodKind.OLD_CONNECTIONS_DEAD
 

@@ -25,6 +25,8 @@ def find_suspect(
             return Suspect.HTTP2_WITHOUT_PINGS
         is_waiting = any(second.link().unacknowledged_ms >= UNACKNOWLEDGED_MS for second in recent)
         return Suspect.UNACKNOWLEDGED_DATA if is_waiting else None
+    if fault.kind is PeriodKind.INSTANCE_LOST and cause is not ServiceCause.EXITED:
+        return Suspect.NEEDS_FIRST_NAME_SERVER if fault.breaks_lookups else Suspect.NEEDS_EVERY_INSTANCE
     # Under a fault that lasts, it is the fault that makes calls fail.
     may_be_storm = cause in _CAUSES_WITH_BAD_ANSWERS and not fault.is_until_recovered
     if may_be_storm and _call_factor(recent, baseline) >= RETRY_FACTOR:
