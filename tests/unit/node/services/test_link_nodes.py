@@ -42,7 +42,7 @@ def test_a_restart_goes_to_the_server_that_is_called_and_is_observed_at_its_call
     experiment = with_link_nodes(experiment, LINK_FROM_B_TO_D)
     assert experiment.service_nodes == ("d",)
     nodes = {probe.name: probe.preferred_nodes for probe in experiment.steady_state}
-    assert nodes == {"service shop": ("b",), "cart": (), "instance: cart": ("b",)}
+    assert nodes == {"service shop": ("b",), "other instances": (), "cart": (), "instance: cart": ("b",)}
     assert experiment.digest == written.digest
 
 
