@@ -37,13 +37,13 @@ class WriteAuditSpec(SpecModel):
     """A write audit, which checks that confirmed writes survive the faults.
 
     Each request writes a numbered record. After the faults, the records are read back and compared with the confirmed
-    writes.
+    writes. With a `service` probe, they are also read as they appear.
     """
 
     read: Annotated[
         LoadUrl,
         "URL from which the records are read back. "
-        "If the URL contains `{record}`, it is requested once for each record, and `missingStatus` means that the "
+        "If the URL contains `{record}`, it is requested for each record, and `missingStatus` means that the "
         "record is missing. Otherwise, a single response must list all records. A response must contain the names of "
         "its records.",
     ]
@@ -78,7 +78,8 @@ class WriteAuditSpec(SpecModel):
         "Delay between the first confirmed write after the faults and reading the records back, in seconds; "
         "default 15. A demoted Redis master keeps confirming writes for 11 s before it discards them, so a shorter "
         "delay could miss that loss. If records are missing, raftchaos waits this long once more for them to appear. "
-        "While no write from after the faults is visible, it waits for up to `recoveryTimeoutSeconds`.",
+        "While no write from after the faults is visible, it waits for up to `recoveryTimeoutSeconds`. With a "
+        "`service` probe, it also waits while a backlog drains.",
     ] = 15.0
 
     def validate_for(self, request: str) -> Violation | None:

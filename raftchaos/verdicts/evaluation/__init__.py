@@ -20,6 +20,7 @@ The main modules, in the order in which data flows:
 - `expectations`: the rules for a breach, a pass and the current health, using the tests in `sequential_test`.
 - `recovery`: whether the service recovered after the faults, and `redirects`: after a redirect began or ended.
 - `until_recovered`: whether it recovered under a fault that it can get away from, such as a failover.
+- `jobs`: whether an audit's jobs finish. `audit_reads` keeps its reads from counting against the service.
 - `service`: the judgment of a `service` probe, which has rules of its own instead of expectations.
 - `causes`: explanations for a breach other than the faults.
 - `task_monitor`: holds the samples of one task, and shows them by fault window.

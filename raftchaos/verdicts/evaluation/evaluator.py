@@ -55,6 +55,7 @@ from raftchaos.probes.results.response_shapes import TaskBaselines
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.proxy.catalog import PROXY_FAULTS
 from raftchaos.verdicts.evaluation.active_intervals import merge_intervals
+from raftchaos.verdicts.evaluation.audit_reads import without_missing_records
 from raftchaos.verdicts.evaluation.causes.confounders import (
     find_confounder,
     find_lost_proxy_process,
@@ -212,7 +213,8 @@ class SteadyStateEvaluator(Evaluator):
                 self._clients.setdefault(task_sample.task or None, ClientTraffic()).on_sample(node, task_sample.sample)
             elif task is not None and not _missed_baseline(task, task_sample):
                 monitor = self._monitor_for(task)
-                monitor.on_sample(now_ms, node, task_sample)
+                sample = without_missing_records(task_sample.sample, task.orchestration)
+                monitor.on_sample(now_ms, node, replace(task_sample, sample=sample))
                 if task.collects_baselines and task_sample.sample.at_ms >= monitor.baseline_since_ms:
                     monitor.baselines.on_sample(task_sample)
 

@@ -22,9 +22,9 @@ from raftchaos.probes.spec.write_audit import WriteAuditSpec
 from raftchaos.verdicts.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.verdicts.evaluation.samples import AssertionSource, LoadSource, ProbeSample, ProbeSource, TaskSample
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
-from tests.support.service_records import SHOP
+from tests.support.service_records import CALLS, activity, page
 
-URL = "http://shop/{record}"
+URL = "http://shop/jobs/{record}"
 AUDIT = WriteAuditSpec(read=URL)
 AROUND_FAULTS = (ProbePhase.BEFORE, ProbePhase.AFTER)
 WATCHED = {"service": "shop", "dependency": "redis"}
@@ -43,12 +43,14 @@ class QueueDriver(StateMachineDriver):
     ) -> None:
         super().__init__(nodes=1, check_all=False)
         self.speed = speed
+        self.audit = audit
         self.samples: list[TaskSample] = []
         self.queue: list[int] = []
         self.status = WriteAuditStatus("log", 0, 1, read_status=404, task="t")
         self.last_done_ms: int | None = None
         self.write_failure: ProbeFailure | None = None
         self.is_verified = False
+        self.has_lost_jobs = False
         fields = {
             "steady_state": (SERVICE_PROBE,),
             "recovery_timeout_seconds": 90,
@@ -92,9 +94,15 @@ class QueueDriver(StateMachineDriver):
         )
         if task.recovering_since_ms and self.seconds_since_fault >= 16 and not (self.queue or self.is_verified):
             self.is_verified = True
-            status = replace(status, is_final=True, findings=INTACT)
+            status = replace(status, is_final=True, findings=LOST if self.has_lost_jobs else INTACT)
+        misses_jobs = self.audit.read == URL and (self.queue or self.has_lost_jobs)
+        reads = page("GET /jobs/{id}", good=3, with_calls=0, declined=3 if misses_jobs else 0)
         samples = [
-            TaskSample("t", ProbeSource(0), ProbeSample(self.now_ms, ((0, 0),), service_activity=SHOP)),
+            TaskSample(
+                "t",
+                ProbeSource(0),
+                ProbeSample(self.now_ms, ((0, 0),), service_activity=activity(page(), reads, CALLS)),
+            ),
             TaskSample("t", LoadSource(0), ProbeSample(self.now_ms, ((5, 0 if is_accepted else 5),))),
             TaskSample("t", AssertionSource(0), ProbeSample(self.now_ms, ((0, 0),), write_audit=status)),
         ]
@@ -149,6 +157,15 @@ def test_the_next_fault_waits_until_jobs_finish_again() -> None:
     assert task.verdict == "passed"
     assert 45_000 <= second.active_ms - first.ended_ms < 55_000
     assert task.evaluation.time_to_recovery_ms == pytest.approx(40_000, abs=1500)
+
+
+def test_the_reads_of_lost_jobs_do_not_delay_the_verdict() -> None:
+    driver = QueueDriver(pauses(0), step("first"), step("second"))
+    driver.until(lambda: bool(driver.activated_runs))
+    driver.has_lost_jobs = True
+    task = driver.finish("t")
+    assert (task.verdict, task.explanation.category, len(task.runs)) == ("failed", ReasonCategory.ASSERTION, 2)
+    assert seconds_after_faults(task) < 18
 
 
 def test_jobs_that_return_just_after_the_time_to_recover_are_late() -> None:
