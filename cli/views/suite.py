@@ -49,7 +49,7 @@ def describe_progress(view: SuiteRunView) -> str | None:
         return None
     remaining = f" (about {format_duration(progress.remaining_seconds)} left)" if progress.remaining_seconds else ""
     if progress.restarted_service is not None:
-        return f"Restarting {progress.restarted_service}, which {progress.experiment} has left broken{remaining}"
+        return f"Restarting {progress.restarted_service}, which {progress.experiment} may have left broken{remaining}"
     if progress.is_repetition:
         return f"Trying again: {progress.experiment}{remaining}"
     return f"{progress.done + 1} of {progress.total}: {progress.experiment}{remaining}"

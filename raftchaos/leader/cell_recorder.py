@@ -17,6 +17,7 @@ from raftchaos.experiments.cells import CellPosition
 from raftchaos.node.context import PeerContext
 from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.node.wakeups import watch_state
+from raftchaos.suites.judging.blame import with_broken_caller
 from raftchaos.suites.judging.history import add_result, position_of
 from raftchaos.suites.judging.judge import judge_cell
 from raftchaos.suites.judging.judged_cell import JudgedCell, encode_cell, unjudged_tasks
@@ -67,6 +68,7 @@ class CellRecorder:
         encoded_summary = self._peer.state.finished_tasks.get(task)
         summary = None if encoded_summary is None else decode_summary(encoded_summary)
         judged = None if summary is None else await self._try_to_judge(definition, summary)
+        judged = None if judged is None else with_broken_caller(judged, self._peer.state)
         # Meanwhile, a later task may have become the latest of the cell.
         history = None
         if cell := awaiting_cell(self._peer.state.cells, task):

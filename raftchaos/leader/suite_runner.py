@@ -58,8 +58,8 @@ class SuiteSupport:
 
     watch_services: Callable[[], Awaitable[ServiceMap]]
     """Lets all nodes watch their connections, and returns the map."""
-    restart_experiment: Callable[[ClusterState, SuiteRun, SuiteEntry], ResolvedOrchestration]
-    """Returns the experiment that restarts the service which an entry has left broken."""
+    restart_experiment: Callable[[ClusterState, SuiteRun, SuiteEntry, str], ResolvedOrchestration]
+    """Returns the experiment that restarts a service which an entry may have left broken."""
     resolve_pods: TargetResolver
     check_targets: Callable[[str, ResolvedOrchestration], Awaitable[object]]
     """Raises `Refused` if the target nodes cannot run an experiment as the task with the given ID."""
@@ -215,8 +215,9 @@ class SuiteRunner:
             return None
         cell = cells_of_suite(state, run.suite)[attempt.experiment]
         try:
-            if attempt.is_restart:
-                experiment = await self._look_up(state, task_id, self._support.restart_experiment(state, run, entry))
+            if attempt.service is not None:
+                restart = self._support.restart_experiment(state, run, entry, attempt.service)
+                experiment = await self._look_up(state, task_id, restart)
             else:
                 experiment = await self._plan(state, run, cell, task_id)
             # A restart is the cure for what may have caused a warning.

@@ -11,6 +11,7 @@ from typing import Final
 
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.problems import (
+    BrokenService,
     NothingTested,
     OverdueCause,
     OverdueSuite,
@@ -22,7 +23,10 @@ from raftchaos.cluster.state.problems import (
 from raftchaos.cluster.state.suite_runs import CONCLUSIVE_EXIT_CODES, SuiteRun
 from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.experiments.schedules import SuiteSchedule, is_frozen_at, was_skipped_by_freeze
+from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import StopReason
+from raftchaos.suites.runs.entries import with_all_entries
+from raftchaos.suites.runs.order import next_attempt
 
 START_GRACE_MS: Final = 5 * 60_000
 """How late a due run may be. That outlasts an election, and the restart of the only voter."""
@@ -37,7 +41,7 @@ _ENDED_BY_STARTER: Final = (StopReason.CANCELLED, StopReason.ABANDONED)
 def find_problems(state: ClusterState, now_ms: int) -> list[Problem]:
     """Return the open problems, beginning with the broken services. No two have the same key."""
     return [
-        *(state.broken_services[key] for key in sorted(state.broken_services)),
+        *_broken_services(state),
         *(state.suspensions[key] for key in sorted(state.suspensions)),
         *_suspended_objectives(state),
         *_overdue_suites(state, now_ms),
@@ -55,6 +59,34 @@ def has_tested_something(run: SuiteRun) -> bool:
     counts = run.outcome.counts
     has_cells = any((counts.applicable, counts.not_applicable, counts.not_run, counts.gone, counts.outdated))
     return counts.tested > 0 if has_cells else run.outcome.exit_code in CONCLUSIVE_EXIT_CODES
+
+
+def _broken_services(state: ClusterState) -> Iterator[BrokenService]:
+    """Yield the broken services, except while a run is finding out by restarts which service that is."""
+    runs = state.suite_runs.values() if state.broken_services else ()
+    tasks_in_hand = {task for run in runs for task in _tasks_that_restarts_follow(state, run)}
+    for key in sorted(state.broken_services):
+        broken = state.broken_services[key]
+        if broken.task not in tasks_in_hand or broken.key in state.announced_problems:
+            yield broken
+
+
+def _tasks_that_restarts_follow(state: ClusterState, run: SuiteRun) -> Iterator[str]:
+    """Yield the tasks after which a run is restarting a service, or may be about to."""
+    task = state.tasks.get(run.current_task or "")
+    awaits_approval = task is not None and task.status is TaskStatus.AWAITING_APPROVAL
+    if run.suite is None or run.stop_reason is not None or awaits_approval:
+        return
+    attempt = run.current
+    if attempt is not None and not attempt.is_restart:
+        if run.suite.may_restart_after(attempt.experiment):
+            yield attempt.task_id(run.id)
+        return
+    if attempt is None and any(entry.due_restarts for entry in run.entries):
+        attempt = next_attempt(with_all_entries(state, run), run.idle_since_ms)
+    entry = run.entry(attempt.experiment) if attempt is not None and attempt.is_restart else None
+    if entry is not None and entry.result is not None:
+        yield entry.result.task
 
 
 def _suspended_objectives(state: ClusterState) -> Iterator[Suspension]:

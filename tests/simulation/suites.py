@@ -98,6 +98,6 @@ def simulated_experiment(name: str, cell: CellDefinition | None, rng: Random) ->
     )
 
 
-def simulated_restart(state: ClusterState, run: SuiteRun, entry: SuiteEntry) -> ResolvedOrchestration:
+def simulated_restart(state: ClusterState, run: SuiteRun, entry: SuiteEntry, service: str) -> ResolvedOrchestration:
     """Return an experiment that stands for the restart of an entry's service."""
     return simulated_experiment(RESTART, None, Random(entry.experiment))

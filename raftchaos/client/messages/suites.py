@@ -9,7 +9,7 @@ from raftchaos.client.messages.suite_plans import ChaosSuiteDocument
 from raftchaos.client.messages.suite_summary import SuiteSummary
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Reason
-from raftchaos.experiments.cells import MatrixCell
+from raftchaos.experiments.cells import MatrixCell, RestartEffect
 from raftchaos.experiments.suite_plan import ServiceName
 from raftchaos.experiments.suites import (
     MAX_SUITE_EXPERIMENTS,
@@ -95,7 +95,7 @@ class SuiteProgress(ApiObject, frozen=True, kw_only=True):
     task: str | None = None
     """The current task. It may have ended a moment ago."""
     experiment: str | None = None
-    """The experiment of that task, or the one that has left `restarted_service` broken."""
+    """The experiment of that task, or the one after which `restarted_service` is restarted."""
     is_repetition: bool = False
     """Whether that task tries its experiment for the second time."""
     restarted_service: str | None = None
@@ -119,15 +119,18 @@ class OtherExperiment(ApiObject, frozen=True, kw_only=True):
 
 
 class RestartView(ApiObject, frozen=True, kw_only=True):
-    """A restart of a service that an experiment had left broken."""
+    """A restart of a service that an experiment may have left broken."""
 
     service: str
     experiment: str
     task: str | None
     """The task that has restarted the service, or null if the cluster refused it."""
     has_succeeded: bool
+    """Whether the users were well afterwards."""
     error: str | None
     """Why the cluster refused it."""
+    effect: RestartEffect | None = None
+    """What it has shown, or null if it was refused, or if a release before 0.6.0 has made it."""
 
 
 class SuiteRunView(ApiResponse, frozen=True, kw_only=True):

@@ -110,6 +110,15 @@ class CellHistory(Record, frozen=True, array_like=True):
         )
 
 
+class CellAmendment(Record, frozen=True):
+    """The judged cell of a task, completed with what a restart has shown."""
+
+    task: _TaskId
+    judged_cell: Annotated[bytes, Meta(max_length=MAX_JUDGED_CELL_BYTES)]
+    history: CellHistory | None
+    """None if a later task of the cell has ended."""
+
+
 CellKey = tuple[str, str, str, str, str | None, str]
 
 

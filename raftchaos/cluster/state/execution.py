@@ -2,7 +2,7 @@
 
 from msgspec import Struct, field
 
-from raftchaos.cluster.state.damage import DamageKey, StoredDamage
+from raftchaos.cluster.state.damage import DamageKey, Dismissal, DismissalKey, StoredDamage
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.runs import Run, UnrevertedRun
 from raftchaos.cluster.state.tasks import Task
@@ -26,6 +26,8 @@ class ExecutionState(Struct, frozen=True):
     """The runs that have ended without a confirmed revert, including those of finished tasks and of removed nodes."""
     damage: dict[DamageKey, StoredDamage] = field(default_factory=dict)
     """What finished tasks have left broken, and no later one has found repaired. Its size is limited."""
+    dismissals: dict[DismissalKey, Dismissal] = field(default_factory=dict)
+    """The traffic that is no longer expected of each service. Their number is limited."""
 
     def fault_types_of(self, run: RunId) -> tuple[str, ...]:
         """Return the types of the faults of a run of an unfinished task."""

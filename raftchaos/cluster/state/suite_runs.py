@@ -5,15 +5,17 @@ The state machine keeps what the leader has decided and observed, and interprets
 """
 
 import hashlib
+import re
 from typing import Annotated, Final
 
 from msgspec import Meta
 
-from raftchaos.cluster.state.cells import CellResult
+from raftchaos.cluster.state.cells import CellAmendment, CellResult
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Record
 from raftchaos.common.verdict import EXIT_CODES, Verdict
 from raftchaos.experiments.cell_definition import CellDefinition
+from raftchaos.experiments.cells import RestartEffect
 from raftchaos.experiments.suite_plan import ServiceName, SuitePlan
 from raftchaos.experiments.suites import (
     MAX_SUITE_EXPERIMENTS,
@@ -36,6 +38,8 @@ MAX_FINISHED_SUITE_RUNS_BYTES: Final = 768 * 1024
 """The encoded size beyond which the oldest finished runs lose their entries. The latest keeps them at first."""
 MAX_ATTEMPTS: Final = 2
 """An experiment is tried once in its turn, and at most once more at the end."""
+MAX_RESTARTS_OF_ATTEMPT: Final = 5
+"""The most services that are restarted after one attempt."""
 MAX_RESULT_BYTES: Final = 4 * 1024
 """The maximum encoded size of an `EntryResult`."""
 MAX_NEW_ENTRY_BYTES: Final = 8 * 1024
@@ -52,17 +56,24 @@ _TaskId = Annotated[str, Meta(max_length=limits.MAX_TASK_ID_LENGTH)]
 
 
 class Attempt(Record, frozen=True, array_like=True):
-    """One try of an experiment of a suite run, or the restart of the service that this try has left broken."""
+    """One try of an experiment of a suite run, or a restart of a service that this try may have left broken."""
 
     experiment: _Name
     number: Count
     """The position among the experiment's attempts, from 1. It is 0 for the result of a resumed run."""
     is_restart: bool = False
+    service: ServiceName | None = None
+    """The service that is restarted. None in a restart before 0.6.0, which was always that of the tested service."""
 
     def task_id(self, suite_run: str) -> str:
         """Return the ID of the attempt's task, which is the same whichever leader starts it."""
         identity = f"{suite_run}/{self.experiment}/{self.number}/{self.is_restart}"
-        return f"{self.experiment}-{hashlib.sha256(identity.encode()).hexdigest()[:_TASK_SUFFIX_LENGTH]}"
+        name = self.experiment
+        if self.service is not None:
+            identity += f"/{self.service}"
+            # The state machine derives the ID, so this must not depend on a rule for names that may change.
+            name = re.sub(r"[^a-z0-9]+", "-", f"restart-{self.service.lower()}")[: limits.MAX_NAME_LENGTH].strip("-")
+        return f"{name}-{hashlib.sha256(identity.encode()).hexdigest()[:_TASK_SUFFIX_LENGTH]}"
 
 
 class EntryResult(Record, frozen=True, omit_defaults=True):
@@ -80,19 +91,35 @@ class EntryResult(Record, frozen=True, omit_defaults=True):
     broken_service: ServiceName | None = None
     """The service or dependency that may have been broken at the end."""
     may_restart: bool = False
-    """Whether a restart of `broken_service` is the remedy."""
+    """Whether a release before 0.6.0 has found a restart of `broken_service` to be the remedy."""
     may_be_weaker: bool = False
     """Whether the figures are worse than usual, which a repetition must confirm."""
+    restart_order: Annotated[tuple[ServiceName, ...], Meta(max_length=MAX_RESTARTS_OF_ATTEMPT)] = ()
+    """The services that are yet to be restarted, one at a time, until that helps."""
 
 
 class ServiceRestart(Record, frozen=True, omit_defaults=True):
-    """The restart of the service of an entry, after one of the entry's tasks has left it broken."""
+    """A restart of a service that one of an entry's tasks may have left broken."""
 
     after_task: _TaskId
     task: _TaskId | None = None
     """The task that has restarted the service, or None if the restart was refused."""
     has_succeeded: bool = False
+    """Whether the users were well afterwards."""
     refusal: str | None = None
+    service: ServiceName | None = None
+    """None in a restart before 0.6.0, which was always that of the tested service."""
+    effect: RestartEffect | None = None
+    """None if the restart was refused, or took place before 0.6.0."""
+
+
+class RestartOutcome(Record, frozen=True):
+    """The effect of a restart, and what that changes in the result of the task that it has followed."""
+
+    effect: RestartEffect
+    result: EntryResult
+    cell: CellAmendment | None
+    """None if the cell stays as it is."""
 
 
 class EntryHistory(Record, frozen=True, omit_defaults=True):
@@ -129,12 +156,24 @@ class SuiteEntry(Record, frozen=True, omit_defaults=True):
     """The release of the cell's service, if it is known."""
     is_excluded: bool = False
     """Whether the suite excludes the experiment, or no longer has it."""
+    watched_callers: tuple[ServiceName, ...] = ()
+    """The callers of the cell's service that the experiment watches. Only an entry that has yet to run keeps them."""
 
     @property
     def restart(self) -> ServiceRestart | None:
-        """The restart that has followed the latest task, if any."""
+        """The last restart that has followed the latest task, if any."""
         latest_task = None if self.result is None else self.result.task
-        return next((restart for restart in self.restarts if restart.after_task == latest_task), None)
+        return next((restart for restart in reversed(self.restarts) if restart.after_task == latest_task), None)
+
+    @property
+    def due_restarts(self) -> tuple[str, ...]:
+        """The services that may be restarted next, in order. None follows a restart whose effect is not known."""
+        if self.result is None or (self.restart is not None and self.restart.effect in (None, RestartEffect.UNKNOWN)):
+            return ()
+        if self.result.may_restart and self.result.broken_service is not None:
+            return (self.result.broken_service,)
+        tried = {restart.service for restart in self.restarts if restart.after_task == self.result.task}
+        return tuple(service for service in self.result.restart_order if service not in tried)
 
     @property
     def broken_service(self) -> str | None:

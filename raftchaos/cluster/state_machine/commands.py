@@ -39,6 +39,7 @@ from raftchaos.cluster.state.suite_runs import (
     EntryHistory,
     EntryResult,
     KeptResult,
+    RestartOutcome,
     SuiteEntry,
     SuiteRunOptions,
 )
@@ -600,6 +601,8 @@ class RecordSuiteResult(LeaderCommand, frozen=True):
 
     id: str
     result: EntryResult
+    restart: RestartOutcome | None = None
+    """What the task has shown, if it was a restart. None in the logs of earlier releases."""
 
 
 class StopSuiteRun(LeaderCommand, frozen=True):

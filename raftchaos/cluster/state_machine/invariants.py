@@ -12,6 +12,7 @@ from itertools import product
 from raftchaos.cluster.admission import suite_space
 from raftchaos.cluster.admission.blast_radius import fault_keys, nodes_of, pods_of, runs_in_blast_radius
 from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.damage import MAX_DISMISSALS
 from raftchaos.cluster.state.objectives import MAX_CANDIDATES, is_live
 from raftchaos.cluster.state.open_warnings import MAX_OPEN_WARNINGS
 from raftchaos.cluster.state.ownership import MAX_OWNING_TOKENS
@@ -263,6 +264,7 @@ def _check_sizes(state: ClusterState) -> Iterator[str]:
         ("halts", len(state.halts), limits.MAX_ACTIVE_HALTS),
         ("lifted halts", len(state.lifted_halts), limits.MAX_LIFTED_HALTS),
         ("broken services", len(state.broken_services), MAX_BROKEN_SERVICES),
+        ("dismissals", len(state.dismissals), MAX_DISMISSALS),
         ("announced problems", len(state.announced_problems), MAX_ANNOUNCED_PROBLEMS),
         # Expired tokens are kept too, up to the same limit as unexpired ones. So is each token that owned something
         # when the latest one was created.

@@ -16,7 +16,7 @@ from raftchaos.cluster.state.access import Access, ApiToken, JoinToken, NodeIden
 from raftchaos.cluster.state.autopilot import AutopilotState
 from raftchaos.cluster.state.cells import StoredCell
 from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
-from raftchaos.cluster.state.damage import StoredDamage
+from raftchaos.cluster.state.damage import Dismissal, StoredDamage
 from raftchaos.cluster.state.dedup import CachedResult, ResultCache
 from raftchaos.cluster.state.host_settings import HostSettings
 from raftchaos.cluster.state.notices import Notice
@@ -136,6 +136,7 @@ class _StoredSnapshot(Record, frozen=True, array_like=True):
     suspensions: tuple[Suspension, ...] = ()
     broken_services: tuple[BrokenService, ...] = ()
     announced_problems: tuple[str, ...] = ()
+    dismissals: tuple[Dismissal, ...] = ()
 
 
 def pack(snapshot: Snapshot) -> bytes:
@@ -186,6 +187,7 @@ def pack(snapshot: Snapshot) -> bytes:
             autopilot=state.autopilot,
             cells=tuple(state.cells.values()),
             damage=_values_sorted_by_key(state.damage),
+            dismissals=_values_sorted_by_key(state.dismissals),
             suites=_values_sorted_by_key(state.suites),
             suite_runs=tuple(state.suite_runs.values()),
             finished_suite_runs=tuple(state.finished_suite_runs.values()),
@@ -286,6 +288,7 @@ def _from_stored(stored: _StoredSnapshot) -> Snapshot:
         autopilot=stored.autopilot,
         cells=_index_by("key", stored.cells),
         damage=_index_by("key", stored.damage),
+        dismissals=_index_by("key", stored.dismissals),
         suites=_index_by("name", stored.suites),
         suite_runs=_index_by("id", stored.suite_runs),
         finished_suite_runs=_index_by("id", stored.finished_suite_runs),

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from raftchaos.cluster.state.damage import TaskDamage, short_name
+from raftchaos.cluster.state.damage import Certainty, TaskDamage, short_name
 from raftchaos.cluster.state.problems import MAX_SERVICES_OF_TASK, ServiceHealth
 from raftchaos.cluster.state.progress import Progress
 from raftchaos.cluster.state.task_summary import FinishedTask
@@ -15,6 +15,7 @@ from raftchaos.experiments.reasons.steady_state import NotRecovered, NotRecovere
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import exit_code
 from raftchaos.probes.spec.resolved import ProbePhase
+from raftchaos.suites.runs.ladder import by_blame, way_to_users
 
 
 def service_health(progress: Progress, summary: FinishedTask, damage: TaskDamage) -> ServiceHealth:
@@ -52,16 +53,21 @@ def _may_vouch_for(experiment: ResolvedOrchestration, dependency: str) -> bool:
 
 
 def _broken_services(experiment: ResolvedOrchestration, summary: FinishedTask, damage: TaskDamage) -> set[str]:
+    """Return the services that the evidence points to. Neither a suspicion nor a broken service's callers count."""
     reasons = summary.explanation.reasons
-    broken = {instance.service for instance in damage}
+    proven = {instance.service for instance in damage if instance.certainty is Certainty.PROVEN}
     is_healthy_again = summary.evaluation.time_to_recovery_ms is not None
     finding = summary.evaluation.service_finding
     if finding is not None and finding.result is ServiceResult.NOT_RECOVERED and not is_healthy_again:
         probes = (probe for probe in experiment.steady_state if probe.name == finding.probe)
-        broken |= {probe.watched_service for probe in probes if probe.watched_service}
-    if not broken and any(_shows_lasting_failure(reason, is_healthy_again=is_healthy_again) for reason in reasons):
-        tested = _tested_services(experiment)
-        broken = tested if len(tested) == 1 else {_stand_in_name(experiment)}
+        proven |= {short_name(probe.watched_service) for probe in probes if probe.watched_service}
+    callers = {probe.watched_service for probe in experiment.steady_state if probe.watch_role == "caller"}
+    broken = proven - {short_name(caller) for caller in callers if caller}
+    has_lasting_failure = any(_shows_lasting_failure(reason, is_healthy_again=is_healthy_again) for reason in reasons)
+    if not broken and (proven or has_lasting_failure):
+        way = way_to_users(experiment)
+        has_one_tested_service = len(set(way) - callers) == 1
+        broken = {by_blame(way, damage)[0] if has_one_tested_service else _stand_in_name(experiment)}
     return broken | {reason.dependency for reason in reasons if isinstance(reason, DependencyStayedDown)}
 
 

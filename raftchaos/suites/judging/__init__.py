@@ -2,7 +2,8 @@
 
 **A cell is red if its task's verdict is "failed"**, unless its experiment's file accepts that, or a fault was not
 reverted. While the task runs, `raftchaos.verdicts.evaluation` holds the service to the conditions of the experiment,
-and the task ends with a verdict and its reasons. Judging never turns another verdict into a failure:
+and the task ends with a verdict and its reasons. Only a restart that brings back missing work makes any other cell
+red (`raftchaos.suites.runs.restart_effects`). Judging never turns another verdict into a failure:
 
 - `_judge_failed` says how a service has failed. The cell is red, or accepted.
 - `_judge_passed` withholds a pass if no `service` probe shows that the fault was met. The cell is then inconclusive.
@@ -28,6 +29,7 @@ conditions that the service broke. The label names the worst harm, so the first 
 - `judge` has the rules. Start reading here.
 - `user_harm` chooses the watcher whose requests a cell counts.
 - `evidence` reads the facts for them from the task's report.
+- `blame` names the caller that is broken, if the tested service is not.
 - `grounds` chooses the reasons and the cause that the cell keeps, which `raftchaos.suites.report.cell_text` words.
 - `judged_cell` is the result, and its stored form. `compact` is the form in which it is kept for good.
 - `history` adds the result to the earlier ones of its cell, and `weakening` compares its figures with theirs.

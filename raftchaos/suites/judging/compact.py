@@ -19,6 +19,7 @@ from raftchaos.experiments.cells import (
     FaultKind,
     Figure,
     Harm,
+    RestartEffect,
     Weakening,
 )
 from raftchaos.experiments.probe_summaries import RequestCounts
@@ -36,7 +37,7 @@ class _Weakening(Record, frozen=True, array_like=True):
     is_new: bool
 
 
-class _Result(Record, frozen=True, array_like=True):
+class _Result(Record, frozen=True, array_like=True, omit_defaults=True):
     """The fields of a `CellJudgment` that say what has happened."""
 
     outcome: CellOutcome
@@ -54,6 +55,8 @@ class _Result(Record, frozen=True, array_like=True):
     weakening: _Weakening | None
     counting_caller: str | None = None
     """The `counted_at`, unless that is the tested service."""
+    blamed_caller: str | None = None
+    restart_effect: RestartEffect | None = None
 
 
 class _Cell(Record, frozen=True, array_like=True):
@@ -143,6 +146,8 @@ def _result_of(judgment: CellJudgment) -> _Result:
         outage_seconds=judgment.outage_seconds,
         figures=None if judgment.figures is None else stored_figures(judgment.figures),
         weakening=weakening,
+        blamed_caller=judgment.blamed_caller,
+        restart_effect=judgment.restart_effect,
     )
 
 
@@ -174,4 +179,6 @@ def _judgment_of(result: _Result, position: CellPosition, experiment: str, task:
         outage_seconds=result.outage_seconds,
         figures=None if result.figures is None else shown_figures(result.figures),
         weakening=weakening,
+        blamed_caller=result.blamed_caller,
+        restart_effect=result.restart_effect,
     )

@@ -46,6 +46,28 @@ def add_result(
         version = None if summary is None else summary.experiment_version
         history, weakening = compare_figures(history, judged.judgment, version, result.ended_ms)
         judged = replace(judged, judgment=replace(judged.judgment, weakening=weakening))
+    return RecordedResult(_with_result(history, cell, summary, judged, result, is_conclusive=is_conclusive), judged)
+
+
+def amend_result(cell: StoredCell, summary: FinishedTask | None, judged: JudgedCell) -> CellHistory:
+    """Return the history of a cell whose latest result a restart has completed. It still counts as one result."""
+    history = cell.history
+    assert history.latest is not None
+    result = _result_of(cell, summary, judged.judgment, history.latest.ended_ms)
+    if history.conclusive is not None and history.conclusive.task == result.task:
+        history = replace(history, conclusive=history.previous)
+    return _with_result(history, cell, summary, judged, result, is_conclusive=judged.judgment.is_conclusive)
+
+
+def _with_result(
+    history: CellHistory,
+    cell: StoredCell,
+    summary: FinishedTask | None,
+    judged: JudgedCell | None,
+    result: CellResult,
+    *,
+    is_conclusive: bool,
+) -> CellHistory:
     history = history.after(result, is_conclusive=is_conclusive)
     if history.standing is result:
         is_failure = is_conclusive and result.verdict is Verdict.FAILED
@@ -57,7 +79,7 @@ def add_result(
     if is_conclusive and summary is not None:
         source_digest = cell.definition.source_digest or history.source_digest
         history = replace(history, duration_ms=_duration_ms(summary), source_digest=source_digest)
-    return RecordedResult(history, judged)
+    return history
 
 
 def _result_of(

@@ -24,6 +24,7 @@ from raftchaos.experiments.reasons.execution import (
 from raftchaos.experiments.reasons.redirect import NotRecoveredFromRedirect
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceResult
 from raftchaos.experiments.reasons.steady_state import (
+    Confounded,
     NotRecovered,
     NotRecoveredUnderFault,
     RecoveredLate,
@@ -33,6 +34,7 @@ from raftchaos.probes.catalog import probe_traits
 from raftchaos.probes.catalog.base import SampleKind
 from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.suites.judging import evidence
+from raftchaos.suites.judging.blame import caller_in_finding
 from raftchaos.suites.judging.grounds import gather_grounds
 from raftchaos.suites.judging.judged_cell import JudgedCell
 from raftchaos.suites.judging.user_harm import measure_harm
@@ -103,6 +105,7 @@ def judge_cell(position: CellPosition, summary: FinishedTask, report: TaskReport
         has_unchecked_work=evidence.has_unchecked_work(position, report, outcome),
         outage_seconds=evidence.outage_seconds(position, report),
         figures=evidence.measure_figures(summary, report, harm),
+        blamed_caller=caller_in_finding(summary, report, finding),
     )
     return JudgedCell(judgment, gather_grounds(summary, report, outcome))
 
@@ -192,6 +195,8 @@ def _why_unknown(report: TaskReport) -> CellFinding:
     if report.task.reason_category is ReasonCategory.UNHEALTHY_BASELINE:
         return CellFinding.SLOW_BEFORE if evidence.was_only_slow(report) else CellFinding.UNHEALTHY_BEFORE
     observed = evidence.observed_service(report)
+    if observed and observed.cause is ServiceCause.WORK_NOT_SEEN and not evidence.has_reason(report, Confounded):
+        return CellFinding.WORK_NOT_SEEN
     if observed and (observed.cause in _SIGNS_OF_STOPPED_WORK or observed.result is ServiceResult.NOT_RECOVERED):
         return CellFinding.MAY_HAVE_STOPPED
     has_ended_cleanly = report.task.status is TaskStatus.COMPLETED

@@ -4,7 +4,7 @@ from typing import assert_never
 
 from msgspec.structs import asdict, replace
 
-from raftchaos.experiments.cells import CellFinding, MatrixCell
+from raftchaos.experiments.cells import CellFinding, MatrixCell, RestartEffect
 from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, FaultMissedService
 from raftchaos.experiments.reasons.steady_state import FaultsSurvived
 from raftchaos.reports import fixes
@@ -31,6 +31,8 @@ def with_words(cell: MatrixCell, grounds: Grounds | None) -> MatrixCell:
     """Return a cell with the sentences for its grounds, or unchanged if it has none."""
     if grounds is None:
         return cell
+    if cell.restart_effect is RestartEffect.WORK_RETURNED:  # The task's own words only suspect it.
+        return replace(cell, explanation=f"the work of {cell.blamed_service} stopped, and did not resume by itself")
     left_out_steps = (reason for reason in grounds.explanation.reasons if isinstance(reason, ErrorsDoNotApply))
     return replace(
         cell,

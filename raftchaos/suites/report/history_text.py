@@ -64,7 +64,7 @@ def status_notes(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> li
             notes.append(f"{cell.experiment} has passed. Remove {acceptance}, which would hide a new failure.")
     for service, count in Counter(cell.blocked_by for cell in cells if cell.blocked_by is not None).items():
         notes.append(
-            f"{service} may still be broken, so {count} of the experiments on it and its callers did not run. "
+            f"{service} may still be broken, so {count} of the experiments that need or watch it did not run. "
             f"Check or restart it, and pass --resume --repaired {service} to `run` or `suite start`."
         )
     return notes

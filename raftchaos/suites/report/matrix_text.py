@@ -6,7 +6,16 @@ from typing import Final, NamedTuple, assert_never
 
 from raftchaos.common.text import format_names
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, CellStatus, FaultKind, Harm, MatrixCell
+from raftchaos.experiments.cells import (
+    CellFinding,
+    CellOutcome,
+    CellPosition,
+    CellStatus,
+    FaultKind,
+    Harm,
+    MatrixCell,
+    RestartEffect,
+)
 from raftchaos.experiments.suite_plan import EVENTS_OF_FAULTS, CellEvent
 from raftchaos.reports import fixes
 from raftchaos.reports.text import count_of
@@ -26,6 +35,9 @@ _CUT_OFF_LABEL: Final = "cut off"
 _FAILOVER_ADVICE: Final = (
     "Give the load balancer a short timeout for connecting, and let it try another instance. In nginx, these are "
     "`proxy_connect_timeout` and `proxy_next_upstream`."
+)
+_RESUME_ADVICE: Final = (
+    "it has to replace broken connections, and no loop that does its work may end or hang at an error."
 )
 _EXPLANATIONS: Final[Mapping[CellFinding | None, str]] = {
     CellFinding.SLOW_FAILOVER: "checks failed or were too slow, although other instances were running",
@@ -185,11 +197,57 @@ def remark_on(cell: MatrixCell, *, is_planned: bool = False) -> Remark | None:
     outcome = f"{outcome_words(cell)} ({describe_age(cell)})" if cell.is_carried_over else outcome_words(cell)
     if explanation is not None:
         outcome += f": {explanation}"
-    is_broken = cell.outcome is CellOutcome.NOT_RECOVERED
+    # Good responses of the tested service say nothing about the background work of a caller.
+    is_broken = cell.outcome is CellOutcome.NOT_RECOVERED and cell.blamed_caller is None
     caller = None if cell.counted_at == cell.position.service else cell.counted_at
     requests = describe_requests(cell.requests, is_broken=is_broken, are_own=cell.are_own_requests, caller=caller)
-    sentences = (f"{outcome}.", requests)
+    sentences = (f"{outcome}.", _describe_blame(cell), requests)
     return Remark(cell_subject(cell.position), " ".join(filter(None, sentences)), advice)
+
+
+def _describe_blame(cell: MatrixCell) -> str | None:
+    """Return a sentence on the service that was broken or suspected, and on what its restart has shown."""
+    service = cell.blamed_service
+    match cell.restart_effect:
+        case RestartEffect.CURED:
+            return f"{service} stayed broken until it was restarted."
+        case RestartEffect.WORK_RETURNED:
+            return f"The work of {service} returned only after it was restarted."
+        case RestartEffect.WORK_NOT_BACK:
+            return f"{service} is well after a restart, which has not brought back the missing traffic."
+        case RestartEffect.STILL_HARMED:
+            return f"A restart of {service} has not helped."
+        case _ if cell.blamed_caller is not None:
+            return f"The evidence points to {service}, which depends on {cell.position.service}."
+        case _:
+            return None
+
+
+def _advise_on_repair(cell: MatrixCell) -> str | None:
+    """Return what has to be done at once for a service that has stayed broken, or None if a restart has done that."""
+    service = cell.blamed_service
+    if not cell.is_service_broken:
+        return None
+    if cell.restart_effect is RestartEffect.STILL_HARMED:
+        return f"Check {service} and its callers {'if nobody has since' if cell.is_carried_over else 'now'}."
+    place = f" on {format_names(cell.nodes)}" if cell.nodes and cell.blamed_caller is None else ""
+    return f"Restart {service}{place} {'if nobody has since' if cell.is_carried_over else 'now'}."
+
+
+def _advise_on_lasting_fix(cell: MatrixCell) -> str:
+    """Return what to change in the service that has stayed broken. The task's advice does not know of any restart."""
+    dependency = cell.position.dependency or "each dependency"
+    if cell.blamed_caller is not None:
+        return f"Make {cell.blamed_caller} go on by itself after its calls have failed: {_RESUME_ADVICE}"
+    if cell.restart_effect is RestartEffect.WORK_RETURNED:
+        return fixes.resume_work(dependency)
+    return cell.advice or fixes.restore_state(dependency)
+
+
+def _advise_on_suspicion(cell: MatrixCell) -> str:
+    if cell.restart_effect is RestartEffect.WORK_NOT_BACK:
+        return "Repeat the experiment, which no longer expects that traffic."
+    return cell.advice or f"Check that {cell.blamed_service} still does its work."
 
 
 def _advice_for_suite_file(cell: MatrixCell) -> str | None:
@@ -199,8 +257,8 @@ def _advice_for_suite_file(cell: MatrixCell) -> str | None:
         case CellFinding.RECOVERED_LATE if cell.advice is None:
             acceptance = "If this time is acceptable, list the cell under `accepted` in the suite's file."
             return f"{fixes.recover_sooner()} {acceptance}"
-        case CellFinding.UNHEALTHY_BEFORE if cell.advice is None:
-            return f"Repair or restart {service}. If it is healthy, correct the URLs in the suite's file."
+        case CellFinding.UNHEALTHY_BEFORE if cell.advice is None and cell.is_service_broken:
+            return f"Repair or restart {cell.blamed_service}. If it is healthy, correct the URLs in the suite's file."
         case CellFinding.SLOW_BEFORE:
             return "Repeat the cell when the service is less busy."
         case CellFinding.NOT_OBSERVED:
@@ -222,9 +280,11 @@ def _advice(cell: MatrixCell) -> str | None:  # noqa: C901 - one flat case for e
         case None | CellFinding.ONLY_INSTANCE_DEGRADED:
             return None
         case CellFinding.STAYED_BROKEN:
-            place = f" on {format_names(cell.nodes)}" if cell.nodes else ""
-            restart = f"Restart {service}{place} {'if nobody has since' if cell.is_carried_over else 'now'}."
-            return f"{restart} {fix or fixes.restore_state(dependency)}"
+            return " ".join(filter(None, (_advise_on_repair(cell), _advise_on_lasting_fix(cell))))
+        case CellFinding.WORK_NOT_SEEN:
+            return _advise_on_suspicion(cell)
+        case CellFinding.UNHEALTHY_BEFORE | CellFinding.MAY_HAVE_STOPPED if not cell.is_service_broken:
+            return "Repeat the experiment."
         case CellFinding.STUCK_UNDER_FAULT:
             return fix or fixes.leave_old_connections(dependency)
         case CellFinding.RESTARTED:
@@ -235,7 +295,7 @@ def _advice(cell: MatrixCell) -> str | None:  # noqa: C901 - one flat case for e
             return fixes.keep_jobs(dependency)
         case CellFinding.UNHEALTHY_BEFORE:
             check = f"If it is healthy, correct the `steadyState` of {cell.experiment}."
-            return fix or f"Repair or restart {service}. {check}"
+            return fix or f"Repair or restart {cell.blamed_service}. {check}"
         case CellFinding.DEPENDENCY_AVOIDED:
             return fix
         case CellFinding.DEPENDENCY_STAYED_DOWN:

@@ -129,11 +129,12 @@ def _other(entry: SuiteEntry) -> OtherExperiment:
 def _restarts(run: SuiteRun) -> tuple[RestartView, ...]:
     return tuple(
         RestartView(
-            service=entry.cell.service,
+            service=restart.service or entry.cell.service,
             experiment=entry.experiment,
             task=restart.task,
             has_succeeded=restart.has_succeeded,
             error=restart.refusal,
+            effect=restart.effect,
         )
         for entry in run.entries
         for restart in entry.restarts
@@ -153,6 +154,9 @@ def _progress(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteProgress:
     pending = [entry for entry in pending_entries(run) if entry is not tested_entry]
     is_repetition = tested_entry is not None and tested_entry.attempts > 1
     open_count = sum(entry.attempts == 0 for entry in pending) + (tested_entry is not None and not is_repetition)
+    restarted_service = None
+    if attempt is not None and current_entry is not None and attempt.is_restart:
+        restarted_service = attempt.service or current_entry.broken_service
     return SuiteProgress(
         done=total - open_count,
         total=total,
@@ -160,7 +164,7 @@ def _progress(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteProgress:
         task=run.current_task,
         experiment=None if attempt is None else attempt.experiment,
         is_repetition=is_repetition,
-        restarted_service=current_entry.broken_service if current_entry and tested_entry is None else None,
+        restarted_service=restarted_service,
         waiting_for_task=_awaited_task(state, run, now_ms),
     )
 

@@ -9,7 +9,7 @@ from raftchaos.client.messages.suites import OtherExperiment, RestartView, Suite
 from raftchaos.common.errors import RevertFailed
 from raftchaos.common.text import format_names
 from raftchaos.common.verdict import EXIT_CODES, Verdict
-from raftchaos.experiments.cells import CellStatus, MatrixCell
+from raftchaos.experiments.cells import CellStatus, MatrixCell, RestartEffect
 from raftchaos.experiments.suites import StopReason, SuiteCounts, SystemPart
 from raftchaos.reports.text import count_of
 from raftchaos.suites.report.labels import on_one_line
@@ -152,13 +152,17 @@ def run_notes(view: SuiteRunView) -> list[str]:
 
 
 def _describe_restart(restart: RestartView) -> str:
+    service = restart.service
+    if restart.error is not None:
+        return f"After {restart.experiment}, a restart of {service} was refused: {restart.error.removesuffix('.')}."
+    if restart.effect is RestartEffect.WORK_RETURNED:
+        return f"After {restart.experiment}, {service} was restarted, and only then did its work return."
+    if restart.effect is RestartEffect.WORK_NOT_BACK:
+        return f"After {restart.experiment}, {service} was restarted, which did not bring back its missing traffic."
     if restart.has_succeeded:
-        ending = "so it was restarted"
-    elif restart.error is not None:
-        ending = f"and its restart was refused: {restart.error.removesuffix('.')}"
-    else:
-        ending = f"and its restart has not helped (task {restart.task})"
-    return f"{restart.experiment} left {restart.service} broken, {ending}."
+        return f"{restart.experiment} left {service} broken, so it was restarted."
+    ending = "has no result" if restart.effect is RestartEffect.UNKNOWN else "has not helped"
+    return f"After {restart.experiment}, a restart of {service} {ending} (task {restart.task})."
 
 
 def describe_gaps(view: SuiteRunView, max_names: int | None = None) -> list[str]:

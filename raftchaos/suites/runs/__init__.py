@@ -5,8 +5,8 @@
 - `start` takes each cell's history from earlier runs, and the results of a run that is resumed.
 - `comparison` finds what the suite leaves untested, and what is gone.
 - `order` chooses the next experiment, and those that a broken service blocks.
-- `entry_results` decides from a judged cell whether to repeat its experiment, or to restart its service.
-- `restarts` makes the experiment for that restart.
+- `entry_results` decides from a judged cell whether to repeat its experiment, and which services to restart.
+- `ladder` puts those in order, `restarts` makes the experiment for each, and `restart_effects` amends the cell.
 - `matrix` gives each cell its result from this run or from an earlier one, and `outcome` gives the exit code.
 - `standing` is the matrix of a suite between its runs.
 """

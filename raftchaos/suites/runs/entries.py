@@ -14,10 +14,11 @@ from raftchaos.cluster.state.seen_services import SeenServices
 from raftchaos.cluster.state.suite_runs import MAX_SUITES, MAX_UNFINISHED_SUITE_RUNS, SuiteEntry, SuiteRun
 from raftchaos.experiments.suite_plan import SuitePlan
 from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.probes.catalog import service
 from raftchaos.suites.planning.discovery_memory import SeenSystem
 from raftchaos.suites.planning.planner import environments_of
 from raftchaos.suites.planning.selection import Selectors
-from raftchaos.suites.planning.suite_cells import SuiteCell, acceptance_of, suite_cells
+from raftchaos.suites.planning.suite_cells import PlannedSource, SuiteCell, acceptance_of, suite_cells
 from raftchaos.suites.runs.start import HistoryReader
 
 _MAX_CACHED_SUITES: Final = MAX_SUITES + MAX_UNFINISHED_SUITE_RUNS
@@ -109,6 +110,15 @@ def _place(entry: SuiteEntry) -> Sequence[str | None]:
     return () if entry.cell is None else (entry.cell.service, entry.cell.dependency, entry.cell.fault)
 
 
+def _watched_callers(cell: SuiteCell) -> tuple[str, ...]:
+    if isinstance(cell.source, PlannedSource):
+        probes = cell.source.experiment.document["spec"]["steadyState"]
+        watches = [probe["parameters"] for probe in probes if probe.get("type") == service.PROBE.type]
+    else:
+        watches = [probe.parameters for probe in cell.source.steady_state if probe.watches_service]
+    return tuple(watch["service"] for watch in watches if watch.get("role") == "caller")
+
+
 def _current_entry(cell: SuiteCell, stored: SuiteEntry | None, histories: HistoryReader) -> SuiteEntry:
     """Return the entry of a cell. One that has begun keeps the history that it had then."""
     entry = replace(
@@ -119,6 +129,7 @@ def _current_entry(cell: SuiteCell, stored: SuiteEntry | None, histories: Histor
         release=cell.release,
         may_restart_service=cell.may_restart_service,
         is_excluded=False,
+        watched_callers=_watched_callers(cell),
     )
     if entry.attempts:
         return entry

@@ -1,4 +1,4 @@
-"""What a judged cell means for its suite run: whether to repeat it, and whether to restart its service."""
+"""What a judged cell means for its suite run: whether to repeat it, and which services to restart."""
 
 from collections.abc import Iterator
 from typing import Final
@@ -6,7 +6,14 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.cluster_state import ClusterState
-from raftchaos.cluster.state.suite_runs import MAX_RESULT_BYTES, EntryResult, SuiteEntry, SuiteRun
+from raftchaos.cluster.state.damage import short_name
+from raftchaos.cluster.state.suite_runs import (
+    MAX_RESTARTS_OF_ATTEMPT,
+    MAX_RESULT_BYTES,
+    EntryResult,
+    SuiteEntry,
+    SuiteRun,
+)
 from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
 from raftchaos.common.records.record import pack
 from raftchaos.common.schema.reason import BaseReason, code_of
@@ -16,7 +23,11 @@ from raftchaos.experiments.reasons import execution, observations, redirect, ste
 from raftchaos.experiments.reasons.service import ServiceCause, Suspect
 from raftchaos.experiments.statuses import TaskStatus, exit_code
 from raftchaos.suites.judging.judged_cell import cell_of_entry, decode_cell, without_grounds
-from raftchaos.suites.runs.order import CallGraph
+from raftchaos.suites.planning.suite_cells import resolve_cell
+from raftchaos.suites.runs import ladder
+from raftchaos.suites.runs.entries import cells_of_suite
+from raftchaos.suites.runs.order import CallGraph, may_restart
+from raftchaos.suites.runs.restarts import marks_in
 
 _TEMPORARY_REASONS: Final[tuple[type[BaseReason], ...]] = (
     # Something else has happened at the same time, which may be the run's own previous task.
@@ -75,7 +86,7 @@ def entry_result(state: ClusterState, run: SuiteRun, now_ms: int) -> EntryResult
         should_repeat=cell.may_be_weaker or _is_temporary(summary, cell),
         may_be_weaker=cell.may_be_weaker,
         broken_service=cell.broken_service,
-        may_restart=_is_restart_the_remedy(run, summary, cell),
+        restart_order=_restart_order(state, run, entry, summary, cell)[:MAX_RESTARTS_OF_ATTEMPT],
     )
     return result if len(pack(result)) <= MAX_RESULT_BYTES else replace(result, judged_cell=None)
 
@@ -92,18 +103,46 @@ def _is_temporary(summary: FinishedTask, cell: CellJudgment) -> bool:
     return cell.finding in _TEMPORARY_FINDINGS or not codes.isdisjoint(map(code_of, _TEMPORARY_REASONS))
 
 
-def _is_restart_the_remedy(run: SuiteRun, summary: FinishedTask, cell: CellJudgment) -> bool:
-    """Return whether a cell's service is broken, and an experiment is the likely cause.
+def _restart_order(
+    state: ClusterState, run: SuiteRun, entry: SuiteEntry, summary: FinishedTask, cell: CellJudgment
+) -> tuple[str, ...]:
+    """Return the services to restart after a cell. Whether the suite allows each is decided when its turn comes."""
+    assert run.suite is not None
+    suite_cell = cells_of_suite(state, run.suite).get(entry.experiment)
+    if suite_cell is None or summary.status is TaskStatus.REVERT_FAILED:
+        return ()
+    marks = marks_in(state, entry.environment)
+    damage = [stored.damage for stored in marks if stored.since_ms == summary.ended_ms]
+    if cell.finding is CellFinding.UNHEALTHY_BEFORE:
+        order = [cell.blamed_service] if _has_experiment_broken_it(run, summary, cell) else []
+    elif cell.is_service_broken or damage:
+        order = ladder.by_blame(ladder.way_to_users(resolve_cell(run.suite, suite_cell)), damage)
+    else:
+        return ()
+    if not cell.is_service_broken:
+        suspects = {instance.service for instance in damage}
+        is_down = cell.finding is CellFinding.DEPENDENCY_STAYED_DOWN  # That explains any missing work.
+        order = [service for service in order if short_name(service) in suspects and not is_down]
+    elif order and short_name(order[0]) in ladder.with_own_damage(damage) and not may_restart(run, entry, order[0]):
+        order = order[:1]  # The others are probably healthy.
+    tried = {stored.damage.service for stored in marks if stored.was_restarted}
+    return tuple(service for service in order if short_name(service) not in tried)
+
+
+def _has_experiment_broken_it(run: SuiteRun, summary: FinishedTask, cell: CellJudgment) -> bool:
+    """Return whether an experiment is the likely cause of an unhealthy baseline.
 
     A service that is unhealthy for its own reasons may be in a real incident, which a restart could make worse.
     """
-    if not cell.is_service_broken:
-        return False
-    if cell.finding is not CellFinding.UNHEALTHY_BEFORE or ("cause", ServiceCause.STILL_BROKEN) in _facts(summary):
+    assert run.suite is not None
+    if ("cause", ServiceCause.STILL_BROKEN) in _facts(summary):
         return True
+    others = (entry for entry in run.entries if entry.experiment != cell.experiment)
+    if run.suite.plan.checks and any(entry.broken_service for entry in others):
+        return False  # All cells share the checks, so the service that is known to be broken explains them.
     calls = CallGraph(run.entries)
     injected = (entry.cell for entry in run.entries if entry.cell and entry.attempts and _has_injected(entry))
-    return any(cell.position.service in calls.affected_by(earlier.service) for earlier in injected)
+    return any(cell.blamed_service in calls.affected_by(earlier.service) for earlier in injected)
 
 
 def _has_injected(entry: SuiteEntry) -> bool:

@@ -16,6 +16,7 @@ from raftchaos.suites.runs.comparison import with_current_comparison
 from raftchaos.suites.runs.entries import cells_of_suite, with_all_entries
 from raftchaos.suites.runs.entry_results import entry_result
 from raftchaos.suites.runs.outcome import run_outcome
+from raftchaos.suites.runs.restart_effects import restart_outcome
 
 _STOP_MESSAGES: Final = {
     StopReason.OUT_OF_TIME: "the time window of its suite has ended",
@@ -64,7 +65,9 @@ def _step_during_task(state: ClusterState, run: SuiteRun, task_id: str, now_ms: 
     if task is None:
         if task_id in unjudged_tasks(state):
             return None
-        return commands.RecordSuiteResult(state.term, run.id, entry_result(state, with_all_entries(state, run), now_ms))
+        whole_run = with_all_entries(state, run)
+        result = entry_result(state, whole_run, now_ms)
+        return commands.RecordSuiteResult(state.term, run.id, result, restart_outcome(state, whole_run))
     if task.awaits_verdict and _is_withdrawn(state, run, task.orchestration):
         return commands.CancelSuiteTask(state.term, run.id, task_id, _EXCLUDED_MESSAGE)
     is_yet_to_begin = task.status is TaskStatus.AWAITING_APPROVAL and run.stop_reason is None
@@ -84,7 +87,11 @@ def _is_withdrawn(state: ClusterState, run: SuiteRun, experiment: ResolvedOrches
     if cell is None:
         return True
     if run.current.is_restart:
-        return not cell.may_restart_service
+        whole_run = with_all_entries(state, run)
+        entry = whole_run.entry(cell.name)
+        if entry is None or entry.cell is None:
+            return True
+        return not order.may_restart(whole_run, entry, run.current.service or entry.cell.service)
     # The suite may have another experiment by the same name now.
     exclusions = Exclusions(run.suite.plan, SeenSystem(state.seen_services))
     return exclusions.excludes_experiment(experiment) or not cell.consents.issuperset(experiment.consents)

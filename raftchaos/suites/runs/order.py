@@ -42,8 +42,8 @@ def next_attempt(run: SuiteRun, now_ms: int) -> Attempt | None:
     """Return what a run that has begun does next, or None if nothing is left that fits into its time window."""
     gone = gone_experiments(run)
     for entry in run.entries:
-        if _awaits_restart(entry, gone):
-            return Attempt(entry.experiment, entry.attempts, is_restart=True)
+        if service := _next_restart(run, entry, gone):
+            return Attempt(entry.experiment, entry.attempts, is_restart=True, service=service)
     pending = pending_entries(run)
     if run.stops_ms is not None:
         pending = _choose_for_window(run, pending, run.stops_ms - now_ms)
@@ -127,12 +127,12 @@ def gone_experiments(run: SuiteRun) -> set[str]:
 
 
 def find_blockers(run: SuiteRun) -> dict[str, str]:
-    """Return, for each experiment that must not run, the broken service that it needs."""
+    """Return, for each experiment that must not run, the broken service that it needs or watches."""
     gone = gone_experiments(run)
     breakers_by_service: dict[str, list[SuiteEntry]] = defaultdict(list)
     entries_by_service: dict[str, list[SuiteEntry]] = defaultdict(list)
     for entry in run.entries:
-        if entry.broken_service is not None and not _awaits_restart(entry, gone):
+        if entry.broken_service is not None and _next_restart(run, entry, gone) is None:
             breakers_by_service[entry.broken_service].append(entry)
         if entry.cell is not None:
             entries_by_service[entry.cell.service].append(entry)
@@ -140,10 +140,11 @@ def find_blockers(run: SuiteRun) -> dict[str, str]:
     blockers: dict[str, str] = {}
     for broken_service, breakers in breakers_by_service.items():
         exempt = breakers[0] if len(breakers) == 1 and _may_check_again(breakers[0]) else None
-        for service in calls.affected_by(broken_service):
-            for entry in entries_by_service[service]:
-                if entry is not exempt:
-                    blockers.setdefault(entry.experiment, broken_service)
+        callers = (entry for service in calls.affected_by(broken_service) for entry in entries_by_service[service])
+        watching = (entry for entry in run.entries if broken_service in entry.watched_callers)
+        for entry in (*callers, *watching):
+            if entry is not exempt:
+                blockers.setdefault(entry.experiment, broken_service)
     return blockers
 
 
@@ -155,9 +156,22 @@ def _may_check_again(entry: SuiteEntry) -> bool:
     return entry.attempts > 0 and entry.result is not None and entry.result.should_repeat
 
 
-def _awaits_restart(entry: SuiteEntry, gone: Collection[str]) -> bool:
-    is_curable = entry.broken_service is not None and entry.result is not None and entry.result.may_restart
-    return is_curable and entry.may_restart_service and entry.restart is None and entry.experiment not in gone
+def _next_restart(run: SuiteRun, entry: SuiteEntry, gone: Collection[str]) -> str | None:
+    if entry.experiment in gone:
+        return None
+    return next((service for service in entry.due_restarts if may_restart(run, entry, service)), None)
+
+
+def may_restart(run: SuiteRun, entry: SuiteEntry, service: str) -> bool:
+    """Return whether a run may restart a service after an entry. A caller must itself be tested, with the consent."""
+    if entry.cell is None or entry.is_excluded:
+        return False
+    if service == entry.cell.service:
+        return entry.may_restart_service
+    if run.suite is None or not run.suite.may_restart_after(entry.experiment):
+        return False
+    neighbors = (other for other in run.entries if other.environment == entry.environment and other.may_restart_service)
+    return any(other.cell is not None and other.cell.service == service for other in neighbors)
 
 
 def overlapping_task(state: ClusterState, entry: SuiteEntry) -> str | None:

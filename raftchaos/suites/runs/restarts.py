@@ -1,8 +1,9 @@
-"""The restart of a service that an experiment of a suite run has left broken."""
+"""The restart of a service that an experiment of a suite run may have left broken."""
 
 from collections.abc import Collection
 
 from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.damage import StoredDamage, short_name
 from raftchaos.cluster.state.seen_services import SeenServices
 from raftchaos.cluster.state.suite_runs import SuiteEntry, SuiteRun
 from raftchaos.cluster.state.task_summary import decode_summary
@@ -15,29 +16,48 @@ from raftchaos.suites.planning.discovery_memory import SeenSystem
 from raftchaos.suites.planning.selection import Exclusions
 from raftchaos.suites.planning.service_restart import restart_experiment
 from raftchaos.suites.planning.suite_cells import PlannedSource, SuiteCell, resolve_cell
-from raftchaos.suites.runs.entries import cells_of_suite
+from raftchaos.suites.runs.entries import cells_of_suite, with_all_entries
+from raftchaos.suites.runs.order import may_restart
 
 
-def restart_after(state: ClusterState, run: SuiteRun, entry: SuiteEntry) -> ResolvedOrchestration:
-    """Return the experiment that restarts the instances which the latest task of an entry has left broken."""
+def restart_after(state: ClusterState, run: SuiteRun, entry: SuiteEntry, service: str) -> ResolvedOrchestration:
+    """Return the experiment that restarts the service of an entry or one of its callers, where that was damaged."""
     assert run.suite is not None
     cells = cells_of_suite(state, run.suite)
-    source = cells[entry.experiment].source
     broken = resolve_cell(run.suite, cells[entry.experiment])
     assert broken.cell is not None
-    cell = cell_of_entry(entry)
+    is_caller = service != broken.cell.service
+    own_cells = [
+        cell
+        for cell in cells.values()
+        if cell.definition and cell.definition.service == service and cell.environment == entry.environment
+    ]
     # The experiment that restarts a dependency does not show how the service itself is reached. Its other cells do.
-    service = None if entry.cell is None else entry.cell.service
-    siblings = (other for other in cells.values() if other.definition and other.definition.service == service)
-    outages = [other for other in siblings if other.definition and other.definition.fault != FaultKind.RESTART]
+    own_cells.sort(key=lambda cell: cell.definition is not None and cell.definition.fault == FaultKind.RESTART)
+    own = resolve_cell(run.suite, own_cells[0])
+    source = own_cells[0].source if is_caller else cells[entry.experiment].source
+    judged = cell_of_entry(entry)
+    tested_nodes = () if judged is None else judged.judgment.nodes
+    marks = (stored.damage for stored in marks_in(state, entry.environment))
+    damaged_nodes = sorted({damage.node for damage in marks if damage.service == short_name(service)})
+    whole_run = with_all_entries(state, run)
     return restart_experiment(
         broken,
-        nodes=() if cell is None else cell.judgment.nodes,
-        pods=_pods_of_service(state, entry, broken),
-        others=[*run.suite.experiments, *(resolve_cell(run.suite, other) for other in outages[:1])],
+        caller=own if is_caller else None,
+        nodes=damaged_nodes or (() if is_caller else tested_nodes),
+        tested_nodes=tested_nodes,
+        pods=_pods_of_service(state, entry, broken, service),
+        others=[*run.suite.experiments, own],
         command=source.plan.restart_command if isinstance(source, PlannedSource) else (),
-        also_restarts=allowed_to_go_down(broken.cell.service, run.suite, cells.values(), state.seen_services),
+        also_restarts=allowed_to_go_down(service, run.suite, cells.values(), state.seen_services),
+        is_last=not any(may_restart(whole_run, entry, other) for other in entry.due_restarts if other != service),
     )
+
+
+def marks_in(state: ClusterState, environment: str) -> list[StoredDamage]:
+    """Return the marks of damage on the registered nodes that the tasks of an environment may use."""
+    names = {name for name, node in state.nodes.items() if node.environment in ("", environment)}
+    return [stored for stored in state.damage.values() if stored.damage.node in names]
 
 
 def allowed_to_go_down(
@@ -61,11 +81,11 @@ def allowed_to_go_down(
     return {name for name in allowed if not exclusions.restart_harms_protected(name)}
 
 
-def _pods_of_service(state: ClusterState, entry: SuiteEntry, broken: ResolvedOrchestration) -> list[str]:
+def _pods_of_service(state: ClusterState, entry: SuiteEntry, broken: ResolvedOrchestration, service: str) -> list[str]:
     """Return the names of the service's pods that an entry's latest task has targeted, as far as they are known."""
     if entry.result is None or entry.result.task not in state.finished_tasks:
         return []
     summary = decode_summary(state.finished_tasks[entry.result.task])
     # The step that restarts a dependency targets the pods of that dependency.
-    own_steps = {index for index, step in enumerate(broken.steps) if entry.broken_service in step.services}
+    own_steps = {index for index, step in enumerate(broken.steps) if service in step.services}
     return sorted({pod.partition("/")[2] for step in summary.steps if step.index in own_steps for pod in step.pods})

@@ -36,6 +36,7 @@ from raftchaos.verdicts.evaluation.reach import ReachAnalysis, ReachEvaluator
 from raftchaos.verdicts.evaluation.recovery import CONFIRMATION_SECONDS, slowest_probe_seconds
 from raftchaos.verdicts.evaluation.samples import ProbeSource, TaskSample
 from raftchaos.verdicts.evaluation.sequential_test import ALPHA
+from raftchaos.verdicts.evaluation.service.after_restart import RestartSeries
 from raftchaos.verdicts.evaluation.service.series import ServiceSeries
 from raftchaos.verdicts.evaluation.windows import FaultWindow, last_fault_ms, window_since, window_since_one_shot
 
@@ -94,7 +95,9 @@ class TaskMonitor:
         # The traffic probes divide the significance level among them (Bonferroni correction).
         self._alpha = ALPHA / max(1, sum(probe.counts_traffic for probe in orchestration.steady_state))
         self.service_series = {
-            index: ServiceSeries(probe) for index, probe in enumerate(task.probes) if probe.watches_service
+            index: ServiceSeries(probe) if ProbePhase.BEFORE in probe.during else RestartSeries(probe)
+            for index, probe in enumerate(task.probes)
+            if probe.watches_service
         }
         """The series of the `service` probes by index. They keep the baseline from before a redirect, since a new one
         would make work that the redirect has stopped look normal."""

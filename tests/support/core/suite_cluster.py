@@ -276,8 +276,10 @@ class SuiteCluster(StateMachineDriver):
     async def _ask_for_warnings(self) -> Any:
         return self.warnings
 
-    def _restart_experiment(self, state: object, run: SuiteRun, entry: SuiteEntry) -> ResolvedOrchestration:
-        return orchestration("parallel", step("one", 1), name=f"restart-{entry.broken_service}")
+    def _restart_experiment(
+        self, state: object, run: SuiteRun, entry: SuiteEntry, service: str
+    ) -> ResolvedOrchestration:
+        return orchestration("parallel", step("one", 1), name=f"restart-{service}")
 
 
 def save(cluster: SuiteCluster, suite: ResolvedSuite) -> None:

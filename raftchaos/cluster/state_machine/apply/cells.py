@@ -13,6 +13,7 @@ from raftchaos.cluster.state.cells import (
     MAX_CELLS_BYTES,
     MAX_JUDGED_CELL_BYTES,
     MAX_JUDGED_CELLS_BYTES,
+    CellAmendment,
     StoredCell,
     awaiting_cell,
     cell_namespace,
@@ -90,6 +91,18 @@ def record_cell_result(transaction: Transaction, command: commands.RecordCellRes
     if command.judged_cell is not None and task in transaction.finished_tasks:
         _put_judged_cell(transaction, task, command.judged_cell)
     return results.ok(task=task)
+
+
+def amend_cell(transaction: Transaction, amendment: CellAmendment) -> None:
+    """Replace a judged cell, and the history of its cell unless a later task of that has ended."""
+    if amendment.task in transaction.finished_tasks:
+        _put_judged_cell(transaction, amendment.task, amendment.judged_cell)
+    cells = reversed(transaction.cells.to_dict().values())
+    cell = next((cell for cell in cells if cell.task == amendment.task), None)
+    if cell is not None and amendment.history is not None:
+        updated = replace(cell, history=amendment.history)
+        if not updated.awaits_result:
+            _store(transaction, updated, follows_old_rules=cell.size_bytes is None)
 
 
 def _put_judged_cell(transaction: Transaction, task: str, judged_cell: bytes) -> None:

@@ -3,9 +3,21 @@
 from collections.abc import Iterable
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.cluster.state import results
-from raftchaos.cluster.state.damage import MAX_DAMAGE_BYTES, Damage, StoredDamage, short_name
-from raftchaos.cluster.state.probe_assignment import assigned_nodes
+from raftchaos.cluster.state.damage import (
+    MAX_DAMAGE_BYTES,
+    MAX_DISMISSALS,
+    MAX_DISMISSED_KINDS,
+    Certainty,
+    Damage,
+    Dismissal,
+    StoppedWork,
+    StoredDamage,
+    short_name,
+)
+from raftchaos.cluster.state.probe_assignment import probe_nodes
 from raftchaos.cluster.state.problems import MAX_BROKEN_SERVICES, BrokenService, ServiceHealth
 from raftchaos.cluster.state.registry import Node
 from raftchaos.cluster.state.results import CommandResult
@@ -53,25 +65,65 @@ def declare_repaired(transaction: Transaction, command: commands.DeclareRepaired
     return results.ok()
 
 
-def note_damage(transaction: Transaction, task: Task, new_damage: Iterable[Damage]) -> None:
-    """Store what a task has left broken. A task that got past its baseline has seen the earlier damage repaired."""
+def note_damage(transaction: Transaction, task: Task, new_damage: Iterable[Damage], *, has_recovered: bool) -> None:
+    """Store what a task has left broken. A task that got past its baseline has seen the earlier damage repaired.
+
+    A restart has no baseline, so it reports again whatever it has not seen repaired.
+
+    Args:
+        has_recovered: Whether the users were well at the end. Otherwise, their harm may explain any missing traffic.
+    """
     watched = {
         (node, short_name(probe.watched_service))
         for probe in task.orchestration.steady_state
         if probe.watched_service is not None
-        for node in assigned_nodes(probe.source_nodes, task, transaction.base.nodes, probe.preferred_nodes)
+        for node in probe_nodes(probe, task, transaction.base.nodes)
     }
+    restarted = _restarted_for_damage(transaction, task)
     for stored in list(transaction.damage.values()):
-        if stored.since_ms <= task.started_ms and (stored.damage.node, stored.damage.service) in watched:
+        place = stored.damage.node, stored.damage.service
+        if stored.since_ms <= task.started_ms and place in watched:
             transaction.damage.drop(stored.key)
+        elif stored.damage.service in restarted and stored.damage.node in task.targets:
+            transaction.damage.put(stored.key, replace(stored, was_restarted=True))
     for damage in new_damage:
-        stored = StoredDamage(transaction.context.wall_ms, damage)
+        if damage.certainty is Certainty.DISMISSED:
+            if has_recovered:
+                _dismiss(transaction, task.orchestration.environment, damage)
+            continue
+        stored = StoredDamage(transaction.context.wall_ms, damage, was_restarted=damage.service in restarted)
+        if restarted and (earlier := transaction.base.damage.get(stored.key)) is not None:
+            stored = replace(stored, was_restarted=stored.was_restarted or earlier.was_restarted)
         transaction.damage.put(stored.key, stored)
     total_bytes = sum(len(pack(stored)) for stored in transaction.damage.values())
     while total_bytes > MAX_DAMAGE_BYTES:
         oldest = min(transaction.damage.values(), key=lambda stored: (stored.since_ms, stored.key))
         transaction.damage.drop(oldest.key)
         total_bytes -= len(pack(oldest))
+
+
+def _restarted_for_damage(transaction: Transaction, task: Task) -> set[str]:
+    """Return the service that a task has restarted, if the task is a suite run's restart and has begun."""
+    attempts = (run.current for run in transaction.base.suite_runs.values() if run.current_task == task.id)
+    services = {attempt.service for attempt in attempts if attempt is not None and task.may_have_injected}
+    return {short_name(service) for service in services if service is not None}
+
+
+def _dismiss(transaction: Transaction, environment: str, damage: Damage) -> None:
+    table = transaction.dismissals
+    dismissal = Dismissal(transaction.context.wall_ms, environment, damage.service, damage.dependency, kinds=())
+    earlier = table.get(dismissal.key) or dismissal
+    kinds = dict.fromkeys([*earlier.kinds, *(defect for defect in damage.defects if isinstance(defect, StoppedWork))])
+    table.put(dismissal.key, replace(dismissal, kinds=tuple(kinds)[-MAX_DISMISSED_KINDS:]))
+    if len(table) > MAX_DISMISSALS:
+        table.drop(min(table, key=lambda key: (table[key].since_ms, key)))
+
+
+def withdraw_dismissals(transaction: Transaction, since_ms: int) -> None:
+    """Expect the traffic again that was dismissed since a time, because another service has turned out to be broken."""
+    for dismissal in list(transaction.dismissals.values()):
+        if dismissal.since_ms > since_ms:
+            transaction.dismissals.drop(dismissal.key)
 
 
 def note_health(transaction: Transaction, task: Task, health: ServiceHealth) -> None:
@@ -83,7 +135,11 @@ def note_health(transaction: Transaction, task: Task, health: ServiceHealth) -> 
         known = table.get((environment, service))
         if known is not None and (known.since_ms or 0) <= task.started_ms:
             table.drop(known.service_key)
-    for service in health.broken:
+    # A restart that has not helped says nothing against its service, if an earlier task has already named one.
+    watched = {short_name(probe.watched_service) for probe in task.orchestration.steady_state if probe.watched_service}
+    restarted = _restarted_for_damage(transaction, task)
+    is_named = bool(restarted) and any((environment, service) in table for service in watched | restarted)
+    for service in () if is_named else health.broken:
         broken = BrokenService(
             name=service,
             since_ms=transaction.context.wall_ms,
@@ -129,7 +185,8 @@ def _drop_oldest(transaction: Transaction) -> None:
 
 
 def _is_damaged(transaction: Transaction, environment: str, service: str) -> bool:
-    """Return whether an instance of a service on a registered node has damage that no task has seen repaired."""
-    node_names = (stored.damage.node for stored in transaction.damage.values() if stored.damage.service == service)
+    """Return whether an instance of a service on a registered node has proven damage that no task has seen repaired."""
+    marks = (stored.damage for stored in transaction.damage.values() if stored.damage.service == service)
+    node_names = (damage.node for damage in marks if damage.certainty is Certainty.PROVEN)
     nodes = (transaction.nodes.get(name) for name in node_names)
     return any(node is not None and node.environment in ("", environment) for node in nodes)

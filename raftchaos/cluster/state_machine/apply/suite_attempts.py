@@ -17,12 +17,13 @@ from raftchaos.cluster.state.suite_runs import (
     MAX_NEW_ENTRY_BYTES,
     MAX_RESULT_BYTES,
     Attempt,
+    RestartOutcome,
     ServiceRestart,
     SuiteEntry,
     SuiteRun,
 )
 from raftchaos.cluster.state_machine import commands
-from raftchaos.cluster.state_machine.apply import cells
+from raftchaos.cluster.state_machine.apply import cells, damage
 from raftchaos.cluster.state_machine.apply.access import is_token_valid, may_own_work
 from raftchaos.cluster.state_machine.apply.suite_runs import (
     cancel_current_task,
@@ -36,6 +37,7 @@ from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.common import limits
 from raftchaos.common.records.record import pack
 from raftchaos.common.text import shorten_message
+from raftchaos.experiments.cells import RestartEffect
 from raftchaos.experiments.suites import StopReason, SuiteRunStatus
 
 _RESERVATION_SLACK_BYTES: Final = 128
@@ -104,7 +106,7 @@ def refuse_suite_task(transaction: Transaction, command: commands.RefuseSuiteTas
         return results.ok(suiteRun=run.id, stopped=str(StopReason.STATE_FULL))
     if command.attempt.is_restart:
         refusal = shorten_message(command.reason, suite_space.MAX_RESTART_REFUSAL_BYTES)
-        entry = _with_restart(entry, refusal=refusal)
+        entry = _with_restart(entry, command.attempt, refusal=refusal)
     else:
         refusal = shorten_message(command.reason, limits.MAX_REASON_LENGTH)
         entry = replace(entry, attempts=command.attempt.number, refusal=refusal)
@@ -136,7 +138,10 @@ def _entry_that_is_due(run: SuiteRun, attempt: Attempt, planned: SuiteEntry | No
         return None
     if not attempt.is_restart:
         return entry if attempt.number == entry.attempts + 1 <= MAX_ATTEMPTS else None
-    needs_restart = entry.broken_service is not None and entry.restart is None
+    if attempt.service is None:
+        needs_restart = entry.broken_service is not None and entry.restart is None
+    else:
+        needs_restart = attempt.service in entry.due_restarts
     may_restart = run.suite.may_restart_after(entry.experiment)
     return entry if may_restart and needs_restart and attempt.number == entry.attempts else None
 
@@ -150,21 +155,52 @@ def record_suite_result(transaction: Transaction, command: commands.RecordSuiteR
     entry = None if run.current is None else run.entry(run.current.experiment)
     if run.current is None or entry is None or result.task != run.current_task or result.task in transaction.tasks:
         return results.refuse(results.CONFLICT, f"the run {run.id} does not await the result of {result.task}")
-    if len(pack(result)) > MAX_RESULT_BYTES:
+    if len(pack(result if command.restart is None else command.restart.result)) > MAX_RESULT_BYTES:
         return results.refuse(results.USAGE, f"the result of {result.task} is too large")
-    if run.current.is_restart:
-        entry = _with_restart(entry, task=result.task, has_succeeded=result.exit_code == 0)
+    if run.current.is_restart and command.restart is not None:
+        if entry.result is None or entry.result.task != command.restart.result.task:
+            return results.refuse(results.USAGE, f"the restart {result.task} has followed another task")
+        entry = _note_restart(transaction, entry, run.current, result.task, command.restart)
+    elif run.current.is_restart:
+        entry = _with_restart(entry, run.current, task=result.task, has_succeeded=result.exit_code == 0)
     else:
         entry = replace(entry, result=result)
     put_run(transaction, _with_entry(replace(run, current=None, idle_since_ms=transaction.context.wall_ms), entry))
     return results.ok(suiteRun=run.id)
 
 
+def _note_restart(
+    transaction: Transaction, entry: SuiteEntry, attempt: Attempt, task: str, outcome: RestartOutcome
+) -> SuiteEntry:
+    """Amend the cell that a restart has followed, and return its entry."""
+    if outcome.cell is not None:
+        cells.amend_cell(transaction, outcome.cell)
+    effect = outcome.effect
+    if effect in (RestartEffect.CURED, RestartEffect.WORK_RETURNED):
+        damage.withdraw_dismissals(transaction, outcome.result.ended_ms)
+    amended = replace(entry, result=outcome.result)
+    return _with_restart(amended, attempt, task=task, has_succeeded=effect.are_users_well, effect=effect)
+
+
 def _with_restart(
-    entry: SuiteEntry, *, task: str | None = None, has_succeeded: bool = False, refusal: str | None = None
+    entry: SuiteEntry,
+    attempt: Attempt,
+    *,
+    task: str | None = None,
+    has_succeeded: bool = False,
+    refusal: str | None = None,
+    effect: RestartEffect | None = None,
 ) -> SuiteEntry:
     assert entry.result is not None  # Only a result can call for a restart.
-    return replace(entry, restarts=(*entry.restarts, ServiceRestart(entry.result.task, task, has_succeeded, refusal)))
+    restart = ServiceRestart(
+        after_task=entry.result.task,
+        task=task,
+        has_succeeded=has_succeeded,
+        refusal=refusal,
+        service=attempt.service,
+        effect=effect,
+    )
+    return replace(entry, restarts=(*entry.restarts, restart))
 
 
 def _with_entry(run: SuiteRun, entry: SuiteEntry) -> SuiteRun:

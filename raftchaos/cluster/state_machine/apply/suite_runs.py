@@ -132,7 +132,9 @@ def _new_run(transaction: Transaction, command: commands.SubmitSuiteRun, schedul
 
 
 def _new_entry(experiment: ResolvedOrchestration) -> SuiteEntry:
-    return SuiteEntry(experiment.name, experiment.environment, experiment.namespace, experiment.cell)
+    entry = SuiteEntry(experiment.name, experiment.environment, experiment.namespace, experiment.cell)
+    callers = (probe.watched_service for probe in experiment.watchers if probe.watch_role == "caller")
+    return replace(entry, watched_callers=tuple(filter(None, callers)))
 
 
 def with_saved_suite(run: SuiteRun, suite: ResolvedSuite) -> SuiteRun:
@@ -262,6 +264,8 @@ def _kept_entries(
             entry = entries.get(kept.experiment, entry)
         broken_service = source.result.broken_service if kept.is_still_broken else None
         result = replace(source.result, should_repeat=kept.should_repeat, broken_service=broken_service)
+        if not kept.is_still_broken:
+            result = replace(result, restart_order=())
         history = replace(entry.history, earlier=source.history.earlier)
         kept_entries[kept.experiment] = replace(entry, result=result, history=history)
     return kept_entries

@@ -421,7 +421,8 @@ def finish_task(transaction: Transaction, command: commands.FinishTask) -> Comma
     )
     if summary.id != task.id or is_too_large:
         return results.refuse(results.USAGE, f"the summary is too large, or is not that of the task {task.id}")
-    damage.note_damage(transaction, task, command.damage)
+    has_recovered = summary.evaluation.time_to_recovery_ms is not None
+    damage.note_damage(transaction, task, command.damage, has_recovered=has_recovered)
     damage.note_health(transaction, task, command.health)
     finish(transaction, summary)
     return results.ok(task=task.id, status=str(summary.status))

@@ -13,7 +13,7 @@ from raftchaos.analytics.resources.catalog import Catalog
 from raftchaos.cluster.admission import admission
 from raftchaos.cluster.state.cells import CellKey, StoredCell
 from raftchaos.cluster.state.cluster_state import ClusterState, HaltRecord
-from raftchaos.cluster.state.damage import DamageKey, StoredDamage
+from raftchaos.cluster.state.damage import DamageKey, Dismissal, DismissalKey, StoredDamage
 from raftchaos.cluster.state.host_settings import HostSettings
 from raftchaos.cluster.state.notices import Notice
 from raftchaos.cluster.state.objectives import StoredObjective
@@ -142,6 +142,7 @@ class Transaction:
     cells = _Table[CellKey, StoredCell]()
     judged_cells = _Table[str, bytes]()
     damage = _Table[DamageKey, StoredDamage]()
+    dismissals = _Table[DismissalKey, Dismissal]()
     suites = _Table[str, SavedSuite]()
     suite_runs = _Table[str, SuiteRun]()
     finished_suite_runs = _Table[str, SuiteRun]()

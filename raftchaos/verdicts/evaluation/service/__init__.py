@@ -11,4 +11,5 @@
 - `suspects` names the likeliest reason for a failure, which decides the advice.
 - `tallies` gives the requests of each second, as the judge counts them, to the timeline of a report.
 - `series` collects the records of a task, and `findings` passes their judgments to the evaluator.
+- `marks` relates them to what earlier tasks have left broken, and `after_restart` asks if a restart has cured that.
 """

@@ -5,10 +5,19 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from msgspec.structs import replace
-
 from raftchaos.cluster.state import run_reasons
-from raftchaos.cluster.state.damage import MAX_DEFECTS, Damage, DamageKey, Defect, StoppedWork, StoredDamage, short_name
+from raftchaos.cluster.state.damage import (
+    MAX_DEFECTS,
+    Damage,
+    DamageKey,
+    Defect,
+    Dismissal,
+    DismissalKey,
+    StoppedWork,
+    StoredDamage,
+    short_name,
+)
+from raftchaos.cluster.state.execution import ExecutionState
 from raftchaos.cluster.state.runs import Run, Survival
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.common import limits
@@ -26,13 +35,14 @@ from raftchaos.faults.spec.resolved import ResolvedStep
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.measurements.probe_failures import ProbeFailure, ServiceNotObservable
 from raftchaos.probes.catalog.http_requests import split_origin
-from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS, LinkRole, size_class
+from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS, size_class
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 from raftchaos.probes.spec.write_audit import RECORD_PLACEHOLDER
 from raftchaos.verdicts.evaluation.expectation_status import ExpectationStatus
 from raftchaos.verdicts.evaluation.probe_series import ProbeSeries
 from raftchaos.verdicts.evaluation.recovery import until_recovered_limit_ms
 from raftchaos.verdicts.evaluation.samples import ProbeSample
+from raftchaos.verdicts.evaluation.service import marks
 from raftchaos.verdicts.evaluation.service.judge import Judgment, judge_service
 from raftchaos.verdicts.evaluation.service.records import (
     Body,
@@ -94,6 +104,13 @@ class ServiceSeries(ProbeSeries):
         self.checks = CheckEvidence()
         self.earlier_damage: Mapping[DamageKey, StoredDamage] = {}
         """What earlier tasks had left broken when the first fault began, in any service."""
+        self.dismissals: Mapping[DismissalKey, Dismissal] = {}
+
+    def remember(self, state: ExecutionState, task: Task) -> None:
+        """Take over what the cluster knows of the services, as of the first fault."""
+        self.dismissals = state.dismissals
+        if not task.may_have_injected:
+            self.earlier_damage = state.damage
 
     def on_sample(self, now_ms: int, node: str, sample: ProbeSample) -> None:
         self._last_report_ms[node] = now_ms
@@ -235,7 +252,12 @@ class ServiceSeries(ProbeSeries):
     def damage(self) -> list[Damage]:
         """Return what each instance still lacks, once its time to recover is over."""
         return [
-            Damage(*self._damage_key(node, name), self._short_dependency, judgment.damage[:MAX_DEFECTS])
+            Damage(
+                *self._damage_key(node, name),
+                self._short_dependency,
+                judgment.damage[:MAX_DEFECTS],
+                marks.certainty_of(judgment),
+            )
             for (node, name), judgment in zip(self._instances, self.judgments(), strict=False)
             if judgment.damage
         ]
@@ -249,18 +271,16 @@ class ServiceSeries(ProbeSeries):
         return None if dependency is None else short_name(dependency)
 
     def _earlier_defects(self, node: str, instance_name: str) -> tuple[Defect, ...]:
-        """Return the defects of an instance. The dependency of another probe is an ordinary server to this one."""
+        """Return what an earlier task has left broken in an instance, unless that has been replaced since."""
         stored = self.earlier_damage.get(self._damage_key(node, instance_name))
-        if stored is None:
+        if stored is None or marks.is_replaced(self._instances[node, instance_name].seconds, stored.since_ms):
             return ()
-        if stored.damage.dependency == self._short_dependency:
-            return stored.damage.defects
-        return tuple(
-            replace(defect, role=LinkRole.SERVER)
-            if isinstance(defect, StoppedWork) and defect.role is LinkRole.DEPENDENCY
-            else defect
-            for defect in stored.damage.defects
-        )
+        return marks.defects_for(stored, self._short_dependency)
+
+    def _dismissed_work(self, environment: str, node: str, instance_name: str) -> tuple[StoppedWork, ...]:
+        service = short_name(self.probe.watched_service or "")
+        own = (each for each in self.dismissals.values() if (each.environment, each.service) == (environment, service))
+        return marks.dismissed_work(own, self._short_dependency, self._instances[node, instance_name].seconds)
 
     def _inputs(
         self, node: str, instance_name: str, until_ms: int = MAX_INT64
@@ -294,6 +314,7 @@ class ServiceSeries(ProbeSeries):
             check_bodies=self._check_bodies,
             read_back_prefixes=_read_back_prefixes(task),
             earlier_damage=self._earlier_defects(node, instance_name),
+            dismissed_work=self._dismissed_work(orchestration.environment, node, instance_name),
         )
         until_runs = [run for run in runs if run.active_ms and orchestration.step_of(run.id).until_recovered]
         if until_runs:

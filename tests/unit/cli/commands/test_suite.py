@@ -166,7 +166,7 @@ def test_the_progress_counts_the_cells_and_names_restarts_and_repetitions() -> N
     assert list(dict.fromkeys(lines))[-4:] == [
         "1 of 2: shop-db-slow",
         "2 of 2: shop-db-down",
-        "Restarting shop, which shop-db-down has left broken",
+        "Restarting shop, which shop-db-down may have left broken",
         "Trying again: shop-db-slow",
     ]
 

@@ -236,7 +236,8 @@ def test_neither_survival_nor_recovery_is_claimed_without_evidence() -> None:
 
 
 @pytest.mark.parametrize(
-    ("cause", "stops_the_run"), [(ServiceCause.FAULT_NOT_MET, False), (ServiceCause.WORK_NOT_SEEN, True)]
+    ("cause", "stops_the_run"),
+    [(ServiceCause.FAULT_NOT_MET, False), (ServiceCause.WORK_NOT_SEEN, False), (ServiceCause.PROCESS_MISSING, True)],
 )
 def test_a_cell_that_could_not_tell_says_why(cause: ServiceCause, stops_the_run: bool) -> None:
     observed = observation(ServiceResult.UNKNOWN, cause)

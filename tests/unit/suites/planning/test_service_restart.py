@@ -7,13 +7,16 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.common.errors import Refused
+from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import pack, unpack
 from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.validation.loader import load_files, resolve
 from raftchaos.faults.spec.traffic_access import Consent, TrafficAccess, check_access
 from raftchaos.probes.spec.resolved import ProbePhase
+from raftchaos.suites.planning.audit_load import audit_load
 from raftchaos.suites.planning.service_restart import restart_experiment
+from raftchaos.verdicts.evaluation.write_audit import is_repair
 
 WATCH = {"name": "shop", "type": "service", "parameters": {"service": "shop", "dependency": "db"}}
 PAGE = {"name": "page", "type": "http", "parameters": {"url": "http://shop.example/"}, "during": ["before", "after"]}
@@ -33,9 +36,30 @@ def experiment(service: str = "shop", step: dict[str, Any] | None = None, **spec
 
 def test_the_restart_has_no_baseline_and_waits_for_the_pages() -> None:
     restart = restart_experiment(experiment(steadyState=[WATCH, PAGE], environment="staging"), nodes=["b"])
-    assert [(probe.name, probe.during) for probe in restart.steady_state] == [("page", (ProbePhase.AFTER,))]
+    assert [(probe.name, probe.during) for probe in restart.steady_state] == [
+        ("shop", (ProbePhase.AFTER,)),
+        ("page", (ProbePhase.AFTER,)),
+    ]
     assert (restart.targets.names, restart.environment, restart.cell) == (("b",), "staging", None)
     assert restart.consents == (Consent.RESTART_SERVICE,)
+    assert unpack(pack(restart), ResolvedOrchestration) == restart
+
+
+def test_a_caller_is_restarted_wherever_it_runs_while_the_probes_stay_with_the_tested_service() -> None:
+    broken = experiment(steadyState=[WATCH, {**PAGE, "from": "targets"}], recoveryTimeoutSeconds=90)
+    caller = replace(experiment("front"), targets=TargetRule(count=1), require_approval=True)
+    restart = restart_experiment(broken, caller=caller, tested_nodes=["b"], is_last=False)
+    assert (restart.name, restart.services, restart.targets) == ("restart-front", ["front"], TargetRule())
+    assert {probe.source_nodes.names for probe in restart.steady_state} == {("b",)}
+    assert (restart.require_approval, restart.recovery_timeout_seconds) == (True, 25)
+    assert restart_experiment(broken, caller=caller).recovery_timeout_seconds == 90
+
+
+def test_an_audit_only_has_to_see_jobs_finish_again() -> None:
+    load = audit_load({"url": "http://shop.example/jobs/{record}", "read": "/done/{record}"}, None)
+    broken = experiment(steadyState=[WATCH], load=[load])
+    restart = restart_experiment(broken)
+    assert (is_repair(broken), is_repair(restart), restart.assertions) == (False, True, broken.assertions)
     assert unpack(pack(restart), ResolvedOrchestration) == restart
 
 

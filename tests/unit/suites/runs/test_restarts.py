@@ -24,12 +24,12 @@ def test_a_service_is_restarted_where_it_was_seen_to_break() -> None:
     cell = MatrixCell(position=position, experiment=experiment.name, outcome=CellOutcome.NOT_RECOVERED, nodes=("n2",))
     result = EntryResult("task", 0, 1, msgspec.json.encode(cell), broken_service="shop")
     entry = SuiteEntry(experiment.name, cell=experiment.cell, result=result)
-    restart = restart_after(ClusterState(), SuiteRun("run", "weekly", 0, suite_of(experiment), (entry,)), entry)
+    restart = restart_after(ClusterState(), SuiteRun("run", "weekly", 0, suite_of(experiment), (entry,)), entry, "shop")
     assert (restart.targets.names, restart.services) == (("n2",), ["shop"])
 
 
 def test_a_planned_service_is_restarted_by_its_command_even_if_no_cell_has_that() -> None:
     suite = planned_suite({"shop": {"dependencies": ["db"], "restartCommands": {"shop": "restart-shop --now"}}})
     entry = SuiteEntry("shop-db-slow", cell=CellDefinition("shop", "db", "slow"))
-    restart = restart_after(ClusterState(), SuiteRun("run", "weekly", 0, suite, (entry,)), entry)
+    restart = restart_after(ClusterState(), SuiteRun("run", "weekly", 0, suite, (entry,)), entry, "shop")
     assert list(restart.steps[0].faults[0].parameters["command"]) == ["restart-shop", "--now"]

@@ -1,0 +1,71 @@
+"""Translates between what the cluster remembers of a service, and the terms of one probe (see `state.damage`)."""
+
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from raftchaos.cluster.state.damage import Certainty, Defect, Dismissal, StoppedWork, StoredDamage
+from raftchaos.experiments.reasons.service import ServiceCause
+from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS, LinkRole
+from raftchaos.verdicts.evaluation.service.judge import Judgment
+from raftchaos.verdicts.evaluation.service.records import Second
+
+
+def certainty_of(judgment: Judgment) -> Certainty:
+    """Return how much the damage in a judgment says about its instance."""
+    stopped = [defect for defect in judgment.damage if isinstance(defect, StoppedWork)]
+    is_suspicion = judgment.objection is not None and judgment.objection.cause is ServiceCause.WORK_NOT_SEEN
+    if not is_suspicion or len(stopped) < len(judgment.damage):
+        return Certainty.PROVEN
+    requests = [kind for kind in stopped if kind.role is LinkRole.CLIENTS and not kind.is_sent]
+    calls = [kind for kind in stopped if kind.role is not LinkRole.CLIENTS and kind.is_sent]
+    # A pool or a proxy passes on messages of the sizes that it gets.
+    only_passes_on = all(any(_have_common_size(call, request) for request in requests) for call in calls)
+    return Certainty.STARVED if requests and only_passes_on else Certainty.SUSPECTED
+
+
+def _have_common_size(first: StoppedWork, second: StoppedWork) -> bool:
+    return max(first.first_size_class, second.first_size_class) <= min(first.last_size_class, second.last_size_class)
+
+
+def is_replaced(seconds: Sequence[Second], since_ms: int) -> bool:
+    """Return whether all processes in the last record of an instance have started after a time."""
+    uptime_ms = seconds[-1].activity.uptime_ms if seconds else None
+    return uptime_ms is not None and seconds[-1].end_ms - uptime_ms > since_ms
+
+
+def defects_for(stored: StoredDamage, dependency: str | None) -> tuple[Defect, ...]:
+    """Return a mark's defects for a probe with a dependency. That of another probe is an ordinary server to it."""
+    if stored.damage.dependency == dependency:
+        return stored.damage.defects
+    return tuple(
+        replace(defect, role=LinkRole.SERVER)
+        if isinstance(defect, StoppedWork) and defect.role is LinkRole.DEPENDENCY
+        else defect
+        for defect in stored.damage.defects
+    )
+
+
+def dismissed_work(
+    dismissals: Iterable[Dismissal], dependency: str | None, seconds: Sequence[Second]
+) -> tuple[StoppedWork, ...]:
+    """Return the dismissed kinds of a service on the links that a probe with a dependency has seen in its baseline.
+
+    A dependency's link has no port. So that of another probe may be any server here, and a server that this probe does
+    not see may be its dependency.
+    """
+    kinds: list[StoppedWork] = []
+    for dismissal in dismissals:
+        if dismissal.dependency == dependency:
+            kinds += dismissal.kinds
+            continue
+        links = (link for second in seconds[:MAX_BASELINE_SECONDS] for link in second.activity.links)
+        ports = sorted({link.port for link in links if link.role is LinkRole.SERVER})
+        for kind in dismissal.kinds:
+            if kind.role is LinkRole.DEPENDENCY:
+                kinds += [replace(kind, role=LinkRole.SERVER, port=port) for port in ports]
+            elif kind.role is LinkRole.SERVER and kind.port not in ports:
+                kinds.append(replace(kind, role=LinkRole.DEPENDENCY, port=0))
+            else:
+                kinds.append(kind)
+    return tuple(kinds)

@@ -1,0 +1,195 @@
+"""Tests of the restarts that test a suspicion or find the broken caller, from the services' traffic to the matrix."""
+
+import pytest
+
+from raftchaos.client.messages.suites import SuiteRunView
+from raftchaos.cluster.state_machine import commands as c
+from raftchaos.cluster.state_machine import snapshot
+from raftchaos.common.errors import Refused
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.cells import CellFinding, CellOutcome, CellStatus, RestartEffect
+from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.suites.judging.standing import standing_cell
+from raftchaos.suites.problems import find_problems
+from raftchaos.suites.report.matrix_text import remark_on
+from raftchaos.suites.runs.standing import alerting_cells
+from tests.support.core.suite_cluster import RUN, suite_of
+from tests.support.core.watched_system import Service, WatchedSystem, watching
+from tests.support.service_records import FAILING_SHOP, SHOP, WORKER, activity, link
+
+pytestmark = pytest.mark.simulation
+
+IDLE = activity(link((6,), (7,)))
+"""A worker that is connected, and only sends heartbeats."""
+OUTAGE = "shop-db-down"
+SLOW = "shop-db-slow"
+POOL_OUTAGE = "pool-db-down"
+CALLER_CELLS = ("shop-pool-restart", "front-shop-restart")
+"""They make the callers services that the suite tests. As restarts of dependencies, they run last."""
+
+
+def stopping_worker(*, returns: bool = True) -> WatchedSystem:
+    return WatchedSystem(shop=Service(WORKER, after_fault=IDLE, after_restart=WORKER if returns else None))
+
+
+def with_consent(*names: str) -> ResolvedSuite:
+    return suite_of(*map(watching, names), may_restart_services=True)
+
+
+def broken(cluster: WatchedSystem) -> list[str]:
+    return [known.name for known in cluster.state.broken_services.values()]
+
+
+def effects(view: SuiteRunView) -> list[tuple[str, RestartEffect | None]]:
+    return [(restart.service, restart.effect) for restart in view.restarts]
+
+
+@pytest.mark.parametrize("changes_leader", [False, True])
+def test_work_that_returns_only_after_a_restart_fails_the_cell(changes_leader: bool) -> None:
+    cluster = stopping_worker()
+    cluster.begin(with_consent(OUTAGE, SLOW))
+    cluster.advance_until(lambda: "restart-shop" in cluster.started)
+    assert (broken(cluster), list(alerting_cells(cluster.state))) == ([], [])
+    assert cluster.view().progress.task.startswith("restart-shop-")
+    if changes_leader:
+        cluster.advance(10)
+        cluster.elect()
+    view = cluster.wait()
+    assert (cluster.started, view.exit_code) == ([OUTAGE, "restart-shop", SLOW], 1)
+    cell = view.cells[0]
+    assert (cell.status, cell.outcome) == (CellStatus.FAILED, CellOutcome.NOT_RECOVERED)
+    (alerting,) = alerting_cells(cluster.state)
+    assert standing_cell(cluster.state, alerting).judgment.restart_effect is RestartEffect.WORK_RETURNED
+    assert (alerting.history.conclusive.verdict, alerting.history.previous) == (Verdict.FAILED, None)
+    (failure,) = view.summary.failures
+    assert "returned only after it was restarted" in failure.text
+    assert "Restart shop" not in failure.fix
+    assert (broken(cluster), cluster.state.damage, cluster.state.dismissals) == ([], {}, {})
+
+
+def test_work_that_a_restart_does_not_bring_back_is_no_longer_expected() -> None:
+    cluster = stopping_worker(returns=False)
+    shop = cluster.system["shop"]
+    shop.activity = activity(link((30, 900), (200,)))
+    shop.after_fault = WORKER
+    view = cluster.complete(with_consent(OUTAGE))
+    assert (cluster.started, view.exit_code) == ([OUTAGE, "restart-shop", OUTAGE], 0)
+    assert cluster.started_ms[2] - cluster.started_ms[1] < 60_000
+    assert effects(view) == [("shop", RestartEffect.WORK_NOT_BACK)]
+    assert snapshot.unpack(cluster.machine.snapshot()).state.dismissals == cluster.state.dismissals != {}
+
+    shop.activity = activity(link((30, 900), (200,)))
+    shop.after_fault = WORKER
+    assert cluster.complete(with_consent(OUTAGE), "again").exit_code == 0
+    assert cluster.started == [OUTAGE]
+
+
+def test_without_the_consent_a_suspicion_holds_back_the_cells_until_the_service_is_replaced() -> None:
+    cluster = stopping_worker()
+    suite = suite_of(*map(watching, (OUTAGE, SLOW, "shop-db-errors", "shop-db-failover")))
+    view = cluster.complete(suite)
+    assert (view.exit_code, set(cluster.started)) == (4, {OUTAGE, SLOW})
+    assert (view.cells[0].finding, view.cells[0].broken_service) == (CellFinding.WORK_NOT_SEEN, None)
+    assert broken(cluster) == []
+    assert cluster.complete(suite_of(watching(SLOW)), "again").exit_code == 4
+
+    shop = cluster.system["shop"]
+    shop.activity = activity(link((900,), (3000,)))
+    shop.started_ms = cluster.now_ms
+    assert cluster.complete(suite_of(watching(SLOW)), "replaced").exit_code == 0
+    assert cluster.state.damage == {}
+
+
+def chain(shop: Service) -> WatchedSystem:
+    return WatchedSystem(pool=Service(WORKER), shop=shop, front=Service(SHOP))
+
+
+def chain_suite(*, consents: tuple[str, ...] = ("pool", "shop", "front")) -> ResolvedSuite:
+    def allowed(name: str) -> tuple[str, ...]:
+        return ("restartService",) if name.partition("-")[0] in consents else ()
+
+    outage = watching(POOL_OUTAGE, "shop", "front", has_check=True, consents=allowed(POOL_OUTAGE))
+    return suite_of(outage, *(watching(name, consents=allowed(name)) for name in CALLER_CELLS))
+
+
+def harm_users_until_restart(cluster: WatchedSystem, service: str | None) -> None:
+    def is_cured() -> bool:
+        return service is not None and cluster.system[service].started_ms > 0
+
+    cluster.are_users_well = lambda: not cluster.activated_runs or is_cured()
+
+
+def restarts_of(cluster: WatchedSystem) -> list[str]:
+    return [name.removeprefix("restart-") for name in cluster.started if name.startswith("restart-")]
+
+
+@pytest.mark.parametrize(
+    "shop", [Service(WORKER, IDLE, WORKER), Service(SHOP, FAILING_SHOP, SHOP)], ids=["suspicion", "answers"]
+)
+def test_the_caller_that_the_evidence_points_to_is_restarted_first(shop: Service) -> None:
+    cluster = chain(shop)
+    harm_users_until_restart(cluster, "shop")
+    cluster.begin(chain_suite())
+    cluster.advance_until(lambda: restarts_of(cluster))
+    assert broken(cluster) == ["shop"]
+    view = cluster.wait()
+    assert effects(view) == [("shop", RestartEffect.CURED)]
+    assert (view.cells[0].blamed_caller, view.counts.failed, view.counts.passed) == ("shop", 1, 2)
+    assert "shop stayed broken until it was restarted" in view.summary.failures[0].text
+    assert (broken(cluster), cluster.state.damage) == ([], {})
+
+
+def test_without_evidence_the_service_and_then_its_callers_are_restarted_until_the_users_are_well() -> None:
+    cluster = chain(Service(WORKER))
+    harm_users_until_restart(cluster, "shop")
+    cluster.begin(chain_suite())
+    cluster.advance_until(lambda: restarts_of(cluster))
+    assert find_problems(cluster.state, cluster.now_ms) == []
+    view = cluster.wait()
+    assert effects(view) == [("pool", RestartEffect.STILL_HARMED), ("shop", RestartEffect.CURED)]
+    assert cluster.started_ms[2] - cluster.started_ms[1] < 47_000  # That includes the restart itself.
+    assert (view.cells[0].blamed_caller, broken(cluster)) == ("shop", [])
+    (alerting,) = alerting_cells(cluster.state)
+    assert alerting.history.previous is None
+
+
+def test_restarts_that_do_not_help_are_not_repeated_by_a_resumed_run() -> None:
+    cluster = chain(Service(WORKER))
+    harm_users_until_restart(cluster, None)
+    view = cluster.complete(chain_suite(consents=("pool", "front")))
+    assert restarts_of(cluster) == ["pool", "front"]
+    assert [problem.name for problem in find_problems(cluster.state, cluster.now_ms)] == ["pool"]
+    assert [cell.blocked_by for cell in view.cells] == [None, "pool", "pool"]
+    assert "Restart" not in view.summary.failures[0].fix
+    cluster.complete(chain_suite(consents=("pool", "front")), "resumed", resume=True)
+    assert cluster.started == []
+
+
+@pytest.mark.parametrize("is_refused", [False, True])
+def test_no_healthy_service_is_restarted_in_place_of_the_broken_caller(is_refused: bool) -> None:
+    cluster = chain(Service(SHOP, FAILING_SHOP, SHOP))
+    harm_users_until_restart(cluster, "shop")
+    cluster.lookup_errors["restart-shop"] = [Refused("shop has no supervisor")]
+    suite = chain_suite() if is_refused else chain_suite(consents=("pool", "front"))
+    view = cluster.complete(suite_of(*suite.experiments, watching("pool-db-restart", "shop", "front")))
+    assert (cluster.started, broken(cluster)) == ([POOL_OUTAGE], ["shop"])
+    assert remark_on(view.cells[0]).advice.startswith("Restart shop now.")
+    assert [cell.blocked_by for cell in view.cells] == [None, "shop", "shop", "shop"]
+
+
+def test_damage_that_outlasts_its_restart_gets_no_second_one() -> None:
+    cluster = WatchedSystem(shop=Service(SHOP, after_fault=FAILING_SHOP))
+    assert effects(cluster.complete(with_consent(OUTAGE))) == [("shop", RestartEffect.STILL_HARMED)]
+    view = cluster.complete(with_consent(OUTAGE), "again")
+    assert (view.restarts, view.exit_code, broken(cluster)) == ((), 4, ["shop"])
+
+
+def test_a_stop_during_the_restart_leaves_the_suspicion_open() -> None:
+    cluster = stopping_worker()
+    cluster.begin(with_consent(OUTAGE))
+    cluster.advance_until(lambda: "restart-shop" in cluster.started)
+    cluster.advance(8)
+    cluster.must(c.CancelSuiteRun(RUN))
+    view = cluster.wait()
+    assert (effects(view), view.cells[0].status) == ([("shop", RestartEffect.UNKNOWN)], CellStatus.COULD_NOT_TELL)
+    assert (broken(cluster), cluster.state.dismissals) == ([], {})
