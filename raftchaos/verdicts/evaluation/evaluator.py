@@ -245,8 +245,7 @@ class SteadyStateEvaluator(Evaluator):
             for series in monitor.service_series.values():
                 series.set_runs(task, [*runs, *redirects])
                 series.checks = checks
-                if not task.may_have_injected:
-                    series.earlier_damage = state.damage
+                series.remember(state, task)
             if not monitor.probe_series:
                 continue  # Windows only group the results of probes.
             monitor.one_shot_window = window_since_one_shot(task, runs)
