@@ -43,6 +43,7 @@ from raftchaos.experiments.reasons.execution import (
     TargetPartlyMissed,
 )
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
+from raftchaos.experiments.reasons.observations import JobsNotFinishing
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult, Suspect
 from raftchaos.experiments.reasons.steady_state import NotRecovered, NotRecoveredUnderFault, RecoveryUnknown, TargetLost
 from raftchaos.experiments.resolved import AssertionKind
@@ -107,7 +108,8 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     if needed := _find_needed_instance(progress, evaluation, conclusion):
         conclusion = Conclusion(conclusion.status, Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, needed))
     waiting_jobs = next((each.reason for each in evaluation.assertions if isinstance(each.reason, JobsNotDone)), None)
-    if waiting_jobs and waiting_jobs not in conclusion.explanation.reasons:
+    facts = (fact for reason in conclusion.explanation.reasons for fact in (reason, *astuple(reason)))
+    if waiting_jobs and not any(isinstance(fact, JobsNotDone | JobsNotFinishing) for fact in facts):
         conclusion = conclusion._replace(explanation=conclusion.explanation.extended(waiting_jobs))
     if failed_restart := _first_failed_restart(progress):
         conclusion = conclusion._replace(explanation=conclusion.explanation.extended(failed_restart))

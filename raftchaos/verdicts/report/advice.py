@@ -15,6 +15,7 @@ from raftchaos.experiments.reasons.execution import (
     FaultAffectedNothing,
     OnlyOtherCallsMatched,
 )
+from raftchaos.experiments.reasons.observations import JobsNeverSeen
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
 from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
@@ -78,6 +79,8 @@ def _advice_for_outcome(report: TaskReport) -> list[Advice]:
     observed = task.service.observed if task.service else None
     if observed and observed.advice and any(observed.probe in reason.probes for reason in task.reasons[:1]):
         return [Advice(observed.advice), rerun]
+    if any(reason.stands_for(JobsNeverSeen) for reason in task.reasons):
+        return [Advice("Create a job by hand, and check that the audit's read URL shows its name once it is done.")]
     category = task.reason_category
     if category is ReasonCategory.UNDECIDED:
         return [

@@ -20,6 +20,7 @@ from raftchaos.experiments.resolved import AssertionKind, ResolvedOrchestration
 from raftchaos.measurements.probe_failures import ProbeFailure, SequenceFailed, SlowResponse
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.verdicts.evaluation.active_intervals import merge_intervals
+from raftchaos.verdicts.evaluation.audit_reads import without_missing_records
 from raftchaos.verdicts.evaluation.samples import AssertionSource, ProbeSample, ProbeSource, SampleSource, TaskSample
 from raftchaos.verdicts.evaluation.service.records import SECOND_MS
 from raftchaos.verdicts.evaluation.service.series import ServiceSeries
@@ -143,7 +144,7 @@ def _service_moments(
     series = ServiceSeries(probe)
     series.set_runs(task, runs)
     for sample in samples:
-        series.on_sample(sample.at_ms, node, sample)
+        series.on_sample(sample.at_ms, node, without_missing_records(sample, task.orchestration))
         if sample.service_activity is None:
             yield _Moment(sample.at_ms - SECOND_MS // 2, False, Seen(ProbeState.UNKNOWN))
     for tally in series.tallies():
