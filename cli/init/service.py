@@ -80,8 +80,9 @@ from raftchaos.suites.planning.unread_fronts import find_unread_fronts
 from raftchaos.suites.report.matrix_text import EVENT_LABELS
 
 _NO_REPLICAS: Final = {
-    LeftOut.REPLICAS_WITH_ROLES: "its instances may be primaries or shards, which one client's fault does not move",
-    LeftOut.REPLICAS_NOT_CHOSEN: "the service was seen to know only one of its instances",
+    LeftOut.REPLICAS_UNKNOWN: "only one address is known, which may be a virtual one",
+    LeftOut.REPLICAS_WITH_ROLES: "the instances may be primaries or shards, which one client's fault does not move",
+    LeftOut.REPLICAS_NOT_CHOSEN: "the service was seen to know only one of the instances",
 }
 
 
@@ -364,8 +365,6 @@ def plan_notes(plan: ServicePlan) -> list[str]:
             )
         if LeftOut.FAILOVER_WITHOUT_CONNECTIONS in left_out:
             notes.append(f"{dependency.name} gets no failover, because no connection to it stayed open")
-        causes = (cause for reason, cause in _NO_REPLICAS.items() if reason in left_out)
-        notes += [f'{dependency.name} gets no "replica down", because {cause}' for cause in causes]
     return notes
 
 
@@ -407,6 +406,11 @@ def restart_and_address_notes(plan: ServicePlan) -> list[str]:
         f"no restart of {dependency.name}, because {_takes_down(plan, dependency.bound_services)}"
         for dependency in plan.dependencies
         if LeftOut.RESTART_TAKES_DOWN_OTHERS in left_out_events(plan, dependency)
+    ]
+    notes += [
+        f'no "replica down" for {", ".join(names)}, because {cause}'
+        for reason, cause in _NO_REPLICAS.items()
+        if (names := names_with(reason))
     ]
     if unnamed := names_with(LeftOut.NEW_ADDRESS_WITHOUT_NAME):
         notes.append(
