@@ -39,6 +39,7 @@ _MISSING_EVENTS: Final = {
     "errorsWithoutConsent": "no errors without `allow: [closeDatabaseConnections]`",
     "errorsUnderTls": "no errors without `allow: [disableTls]`, because the calls are encrypted",
     "eventsBeyondReconnecting": "not all events, because the link seems to be used only on reconnecting",
+    "replicasUnknown": "no replica down, because only one address is known, which may be a virtual one",
     "replicasWithRoles": "no replica down, because one client's fault moves no primary or shard",
     "replicasNotChosen": "no replica down, because the service was seen to know only one instance",
     "failoverWithoutConnections": "no failover, because no connection stays open",

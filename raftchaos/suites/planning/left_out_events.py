@@ -19,6 +19,7 @@ class LeftOut(StrEnum):
     ERRORS_WITHOUT_CONSENT = "errorsWithoutConsent"
     ERRORS_UNDER_TLS = "errorsUnderTls"
     FAILOVER_WITHOUT_CONNECTIONS = "failoverWithoutConnections"
+    REPLICAS_UNKNOWN = "replicasUnknown"
     REPLICAS_WITH_ROLES = "replicasWithRoles"
     REPLICAS_NOT_CHOSEN = "replicasNotChosen"
     RESTART_WITHOUT_CONSENT = "restartWithoutConsent"
@@ -37,10 +38,10 @@ class LeftOut(StrEnum):
 
 
 _REASONS_OF_REPLICAS: Final = {
+    Replicas.NONE: LeftOut.REPLICAS_UNKNOWN,
     Replicas.HAVE_ROLES: LeftOut.REPLICAS_WITH_ROLES,
     Replicas.NOT_CHOSEN: LeftOut.REPLICAS_NOT_CHOSEN,
 }
-"""That a dependency with one instance cannot lose one of several needs no explanation."""
 
 
 def left_out_events(plan: ServicePlan, dependency: Dependency) -> set[LeftOut]:

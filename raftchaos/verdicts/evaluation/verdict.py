@@ -106,7 +106,9 @@ def conclude(progress: Progress, evaluation: Evaluation) -> Conclusion:
     elif evaluation.service_finding is not None:
         conclusion = _with_service_finding(progress, conclusion, evaluation.service_finding)
     if needed := _find_needed_instance(progress, evaluation, conclusion):
-        conclusion = Conclusion(conclusion.status, Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.UNKNOWN, needed))
+        conclusion = Conclusion(
+            conclusion.status, Verdict.INCONCLUSIVE, Explanation.of(ReasonCategory.NO_EVIDENCE, needed)
+        )
     waiting_jobs = next((each.reason for each in evaluation.assertions if isinstance(each.reason, JobsNotDone)), None)
     facts = (fact for reason in conclusion.explanation.reasons for fact in (reason, *astuple(reason)))
     if waiting_jobs and not any(isinstance(fact, JobsNotDone | JobsNotFinishing) for fact in facts):
