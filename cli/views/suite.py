@@ -16,6 +16,7 @@ _STOP_LABELS: Final[Mapping[str, str]] = {
     "outOfTime": "window ended",
     "tokenInvalid": "token invalid",
     "stateFull": "state full",
+    "checkFailed": "check failed",
 }
 """The words for the reasons whose codes are not words."""
 _MAX_UPCOMING: Final = 3

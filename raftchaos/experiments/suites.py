@@ -138,6 +138,8 @@ class StopReason(StrEnum):
     """The cluster was restored from a backup in which the run was unfinished."""
     STATE_FULL = "stateFull"
     """The replicated state has no space for a further result."""
+    CHECK_FAILED = "checkFailed"
+    """A check of the suite has failed before the first fault."""
 
 
 def counts_in_trend(stop_reason: StopReason | None) -> bool:

@@ -169,6 +169,8 @@ class SuiteRunView(ApiResponse, frozen=True, kw_only=True):
     """The services of the suite that run nowhere, and its links whose dependency runs nowhere."""
     resumed_run: str | None
     """The run that this one continues. It is null if none was asked for, or if the cluster knows none."""
+    failed_check: str | None = None
+    """The check that has ended the run before its first fault, and the cause."""
     kept_count: int
     """The number of experiments whose results are those of `resumed_run`."""
     earlier_runs: tuple[SuiteRunRow, ...]

@@ -85,6 +85,8 @@ class EntryResult(Record, frozen=True, omit_defaults=True):
     """The exit code of a command that has waited for only this task."""
     judged_cell: bytes | None = None
     """The task's entry in `ClusterState.judged_cells` without its grounds, or None if it has none."""
+    failed_check: str | None = None
+    """The check of the suite that has failed before the run's first fault, and the cause."""
     is_conclusive: bool = False
     should_repeat: bool = False
     """Whether another attempt may well give a better result."""

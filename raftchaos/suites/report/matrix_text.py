@@ -159,7 +159,7 @@ def _notes(cells: Sequence[MatrixCell], *, has_gaps: bool, is_planned: bool) -> 
     if workers := sorted({cell.position.service for cell in cells if cell.has_unchecked_work}):
         remedy = f"repeat init with --force {fixes.AUDIT_EXAMPLE}"
         if is_planned:
-            remedy = "give the service an `audit` in the suite's file"
+            remedy = "add an audit to the `checks` in the suite's file"
         notes.append(
             f"Not checked: whether {format_names(workers)} lost jobs. Traffic shows only that the work went on. "
             f"To check it, {remedy}."

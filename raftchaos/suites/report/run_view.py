@@ -7,11 +7,12 @@ from raftchaos.cluster.state.cells import CellKey
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun
 from raftchaos.experiments.cells import MatrixCell
-from raftchaos.experiments.suites import SuiteCounts, SuiteRunStatus
+from raftchaos.experiments.suites import StopReason, SuiteCounts, SuiteRunStatus
 from raftchaos.suites.judging.history import position_of
 from raftchaos.suites.judging.standing import grounds_of_task
 from raftchaos.suites.report.cell_text import with_words
 from raftchaos.suites.report.summary import summarize
+from raftchaos.suites.runs.check_trial import failed_check
 from raftchaos.suites.runs.entries import with_all_entries
 from raftchaos.suites.runs.matrix import count_cells, outlasts_its_service, run_cells
 from raftchaos.suites.runs.order import gone_experiments, next_attempt, overlapping_task, pending_entries
@@ -72,6 +73,7 @@ def _view(
         untested=comparison.untested,
         gone=comparison.gone,
         resumed_run=run.resumed_run,
+        failed_check=failed_check(run) if run.stop_reason is StopReason.CHECK_FAILED else None,
         kept_count=sum(entry.experiment not in gone or outlasts_its_service(entry) for entry in kept_entries),
         earlier_runs=earlier_runs,
     )

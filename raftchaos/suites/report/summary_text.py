@@ -32,6 +32,7 @@ _STOP_CLAUSES: Final = {
     StopReason.TOKEN_INVALID: "the token of its owner was no longer valid",
     StopReason.RESTORED: "the cluster was restored from a backup",
     StopReason.STATE_FULL: "the replicated state had no space for another result",
+    StopReason.CHECK_FAILED: "a check failed before any fault. Correct the suite's `checks`, or repair the system",
 }
 
 
@@ -53,7 +54,7 @@ def run_headline(view: SuiteRunView) -> str:
         )
         results = _list_counts({"passed": own[CellStatus.PASSED], **_other_results(counts)})
         return f"{progress} So far, {results}." if results else progress
-    if refusal := _leading_refusal(view):
+    if refusal := view.failed_check or _leading_refusal(view):
         return f"No cell was tested: {refusal}."
     return headline(view.counts)
 

@@ -3,6 +3,7 @@
 - `next_step` says what a run does next. Start reading here.
 - `entries` completes a stored run with the cells that its suite has now.
 - `start` takes each cell's history from earlier runs, and the results of a run that is resumed.
+- `check_trial` ends a run whose checks fail before its first fault.
 - `comparison` finds what the suite leaves untested, and what is gone.
 - `order` chooses the next experiment, and those that a broken service blocks.
 - `entry_results` decides from a judged cell whether to repeat its experiment, and which services to restart.

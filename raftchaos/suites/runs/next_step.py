@@ -11,7 +11,7 @@ from raftchaos.experiments.suites import SUITE_LEASE_SECONDS, StopReason
 from raftchaos.suites.judging.judged_cell import unjudged_tasks
 from raftchaos.suites.planning.discovery_memory import SeenSystem
 from raftchaos.suites.planning.selection import Exclusions
-from raftchaos.suites.runs import order
+from raftchaos.suites.runs import check_trial, order
 from raftchaos.suites.runs.comparison import with_current_comparison
 from raftchaos.suites.runs.entries import cells_of_suite, with_all_entries
 from raftchaos.suites.runs.entry_results import entry_result
@@ -44,6 +44,8 @@ def next_step(state: ClusterState, run: SuiteRun, now_ms: int) -> commands.Leade
         run = with_all_entries(state, run)
     if run.stop_reason is not None:
         return _finish(state, run, now_ms)
+    if check_trial.must_end(run):
+        return commands.StopSuiteRun(state.term, run.id, StopReason.CHECK_FAILED)
     attempt = None if run.began_ms is None else order.next_attempt(run, now_ms)
     if run.began_ms is not None and attempt is None:
         is_complete = all(entry.attempts for entry in order.pending_entries(run))
@@ -66,7 +68,7 @@ def _step_during_task(state: ClusterState, run: SuiteRun, task_id: str, now_ms: 
         if task_id in unjudged_tasks(state):
             return None
         whole_run = with_all_entries(state, run)
-        result = entry_result(state, whole_run, now_ms)
+        result = check_trial.with_trial(state, whole_run, entry_result(state, whole_run, now_ms))
         return commands.RecordSuiteResult(state.term, run.id, result, restart_outcome(state, whole_run))
     if task.awaits_verdict and _is_withdrawn(state, run, task.orchestration):
         return commands.CancelSuiteTask(state.term, run.id, task_id, _EXCLUDED_MESSAGE)

@@ -24,6 +24,7 @@ const STOP_REASONS = {
   tokenInvalid: "The token of its owner is no longer valid.",
   restored: "The cluster was restored from a backup meanwhile.",
   stateFull: "The cluster has no space for a further result. Forget a suite that you no longer need.",
+  checkFailed: "A check failed before any fault. Correct the suite's checks, or repair the system.",
 };
 
 const describeRun = ({ status, exitCode }) =>
