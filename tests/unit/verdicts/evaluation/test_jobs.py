@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, FaultKind
 from raftchaos.experiments.reasons.assertions import JobsFinishAgain, WritesVerified
 from raftchaos.experiments.reasons.observations import JobsNeverSeen, JobsNotFinishing, NoWriteConfirmed
 from raftchaos.experiments.reasons.steady_state import NotRecovered, NotRecoveredUnderFault, RecoveredLate
@@ -15,12 +16,15 @@ from raftchaos.experiments.resolved import AssertionKind, ResolvedAssertion
 from raftchaos.experiments.statuses import ReasonCategory
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
 from raftchaos.measurements.probe_failures import ProbeFailure, SenderWithoutLease, UnexpectedStatus
+from raftchaos.node.observation.report_collector import FanoutResult, merge_report
 from raftchaos.probes.results.write_audit import WriteAuditFindings, WriteAuditStatus, WriteSummary
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedLoad, ResolvedProbe, SourcePolicy
 from raftchaos.probes.spec.write_audit import WriteAuditSpec
+from raftchaos.suites.judging.judge import judge_cell
 from raftchaos.verdicts.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.verdicts.evaluation.samples import AssertionSource, LoadSource, ProbeSample, ProbeSource, TaskSample
+from raftchaos.verdicts.task_records.task_history import TaskRecord, TaskWithRuns
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 from tests.support.service_records import CALLS, activity, page
 
@@ -149,6 +153,20 @@ def test_stopped_jobs_fail_a_task_promptly_and_prevent_its_next_fault(step_count
     assert reason == NotRecovered(90, JobsNotFinishing("jobs", pytest.approx(110, abs=3), pytest.approx(100, abs=2)))
     assert task.evaluation.time_to_recovery_ms is None
     assert seconds_after_faults(task) < 103
+
+
+def test_the_cell_of_stopped_jobs_has_stayed_broken() -> None:
+    driver = QueueDriver(pauses(1000))
+    driver.until(lambda: driver.seconds_since_fault > 1)
+    record = TaskRecord("n1", "", (), (), TaskWithRuns(driver.state.tasks["t"], tuple(driver.state.runs_of("t"))))
+    task = driver.finish("t")
+    report = merge_report("n1", record, FanoutResult({}, {}), task, driver.now_ms)
+    cell = judge_cell(CellPosition("shop", "redis", FaultKind.DOWN), task, report).judgment
+    assert (cell.verdict, cell.outcome, cell.finding) == (
+        "failed",
+        CellOutcome.NOT_RECOVERED,
+        CellFinding.STAYED_BROKEN,
+    )
 
 
 def test_the_next_fault_waits_until_jobs_finish_again() -> None:
