@@ -5,6 +5,7 @@ Sound services grow too, so the growth must be more than each of these explains:
 
 - A pool may grow once, by any amount, so the largest rise is left out.
 - A pool may grow a little with each outage, until it reaches its cap.
+- A pool nears the size that it needs in ever smaller steps. A leak adds about as much with each outage, or each second.
 - A pool may keep something for each client that has waited at the same time.
 - A level may move without any fault, with the load or with the garbage collector.
 """
@@ -63,7 +64,7 @@ def find_leak(seconds: Sequence[Second], steps: Sequence[FaultPeriod], expectati
     waiting_clients = max(map(_count_clients, own_seconds)) - min(map(_count_clients, pauses[0]))
     for resource in _resources(pauses[-1][-1]):
         counts = [resource.counts(pause) for pause in pauses]
-        if not (all(counts) and _has_grown(counts, waiting_clients)):
+        if not (all(counts) and _has_grown(counts, steps, waiting_clients)):
             continue
         if seconds[-1].end_ms < deadline_ms:
             return Evidence(ServiceCause.STILL_OBSERVING)
@@ -107,7 +108,11 @@ def _level(counts: Sequence[int]) -> int:
     return min(counts[-_LEVEL_SECONDS:])
 
 
-def _has_grown(counts: Sequence[Sequence[int]], waiting_clients: int) -> bool:
+def _are_even(rises: Sequence[float]) -> bool:
+    return 2 * min(rises) >= max(rises) > 0
+
+
+def _has_grown(counts: Sequence[Sequence[int]], steps: Sequence[FaultPeriod], waiting_clients: int) -> bool:
     """Return whether the counts before, between and after the outages show growth that has not gone away so far."""
     *earlier, after = counts
     levels = [_level(pause) for pause in earlier]
@@ -115,7 +120,8 @@ def _has_grown(counts: Sequence[Sequence[int]], waiting_clients: int) -> bool:
     def is_leak(last_level: int, noise: int) -> bool:
         rises = [later - level for level, later in pairwise([*levels, last_level])]
         exceeds_pool = sum(rises) - max(rises) > max(_POOL_GROWTH, 2 * noise)
-        return min(rises) > 0 and exceeds_pool and sum(rises) > waiting_clients
+        rates = [rise / max(SECOND_MS, step.end_ms - step.start_ms) for rise, step in zip(rises, steps, strict=True)]
+        return (_are_even(rises) or _are_even(rates)) and exceeds_pool and sum(rises) > waiting_clients
 
     noise_before = max(earlier[0]) - min(earlier[0])
     # The service may reconnect late, and the collector may free everything just once.

@@ -84,7 +84,8 @@ def test_growth_with_each_outage_fails_without_damage(holder: Holder, cause: Cau
 
 def test_a_leak_is_found_on_top_of_earlier_ones_and_with_two_outages() -> None:
     assert judge(levels(300, 306, 312, 318)).finding.cause is Cause.LEAKED_CONNECTIONS
-    assert judge(levels(1, 1, 40, 55), outages=OUTAGES[1:]).finding.cause is Cause.LEAKED_CONNECTIONS
+    long_and_short = [OUTAGES[1]._replace(end_ms=50_000), OUTAGES[2]]
+    assert judge(levels(1, 1, 40, 55), outages=long_and_short).finding.cause is Cause.LEAKED_CONNECTIONS
 
 
 def test_leaked_connections_count_after_the_next_outage_has_ended_them() -> None:
@@ -112,6 +113,7 @@ SOUND: dict[str, tuple[Counts, Holder]] = {
     "a pool that grows once": (levels(1, 50, 51, 53), connections),
     "a pool that has reached its cap": (levels(1, 10, 20, 20), connections),
     "a pool that grows towards its cap": (levels(1, 4, 7, 10), connections),
+    "psycopg_pool, whose clients wait": (levels(4, 13, 16, 20), connections),
     "an event loop for each new connection": (levels(30, 31, 32, 33), threads),
     "a thread and a connection for each client": (LEAK, with_clients),
     "further workers": (LEAK, with_workers),
