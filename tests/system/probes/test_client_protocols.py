@@ -40,7 +40,7 @@ require(process.argv[1]).createServer((request, response) => {
 }).listen(process.argv[2], "127.0.0.1");
 """
 NODE_CLIENT: Final = """
-const session = require("http2").connect("http://127.0.0.1:" + process.argv[1]);
+const session = require("http2").connect(process.argv[1], {rejectUnauthorized: false});
 require("readline").createInterface({input: process.stdin}).on("line", name => {
   const call = session.request({":path": "/" + name}).resume();
   if (name == "hang") console.log(); else call.on(name == "watch" ? "data" : "close", () => console.log());
@@ -155,7 +155,8 @@ def check_calls(network: Network, client: subprocess.Popen[bytes], *, is_old: bo
 @pytest.mark.parametrize("age", ["new", "old"])
 def test_the_calls_of_node_are_read(network: Network, age: str) -> None:
     network.serve(PORT, "node", "-e", NODE_SERVER, "http2", str(PORT))
-    check_calls(network, network.start("node", "-e", NODE_CLIENT, str(PORT)), is_old=age == "old", is_grpc=False)
+    client = network.start("node", "-e", NODE_CLIENT, f"http://127.0.0.1:{PORT}")
+    check_calls(network, client, is_old=age == "old", is_grpc=False)
 
 
 @pytest.mark.parametrize("age", ["new", "old"])
@@ -192,3 +193,14 @@ def test_a_hang_behind_nginx_is_seen(network: Network, listen_options: str, url:
     assert not network.links[LinkRole.DEPENDENCY].is_http2
     network.curl(f"{url}/hang", *curl_options.split(), "--max-time", "3")
     assert network.counts() == {"abandoned": 1}
+
+
+def test_the_control_frames_of_http2_under_tls_are_no_hang(network: Network) -> None:
+    network.serve(BACKEND_PORT, "node", "-e", NODE_SERVER, "http", str(BACKEND_PORT))
+    network.serve_nginx("ssl http2", f"proxy_pass http://127.0.0.1:{BACKEND_PORT}")
+    network.watch()
+    client = network.start("node", "-e", NODE_CLIENT, f"https://127.0.0.1:{PORT}")
+    for _ in range(5):
+        call(client, "good")
+        network.curl(f"https://127.0.0.1:{PORT}/good", "--http2")
+        assert network.counts().keys() == {"good"}
