@@ -91,7 +91,7 @@ class CheckSettings(Record, frozen=True, omit_defaults=True):
     @classmethod
     def of(cls, fields: Mapping[str, Any]) -> Self:
         """Return the settings for a valid entry."""
-        others = {key: value for key, value in fields.items() if key not in ("url", "node")}
+        others = {key: value for key, value in fields.items() if key not in ("url", "node") and value is not None}
         return cls(fields["url"], fields.get("node"), json.dumps(others, separators=(",", ":")) if others else None)
 
     def as_written(self) -> dict[str, Any]:

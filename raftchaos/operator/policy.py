@@ -2,7 +2,7 @@
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -15,7 +15,7 @@ from raftchaos.experiments.resolved import ResolvedOrchestration, SafetyLimits
 from raftchaos.experiments.spec.safety import Safety
 from raftchaos.experiments.spec.variables import render_document
 from raftchaos.experiments.statuses import CoordinationMode
-from raftchaos.experiments.suite_plan import ServiceSettings
+from raftchaos.experiments.suite_plan import CheckSettings, ServiceSettings
 from raftchaos.faults.spec.safeguards import SELF_HARM
 from raftchaos.probes.catalog.http_requests import PLACEHOLDER, parse_json_body
 
@@ -129,6 +129,12 @@ def service_warnings(service: ServiceSettings) -> Iterator[str]:
         fields = json.loads(text)
         for parameters in (fields, *fields.get("requests", ())):
             yield from _secret_warnings(service.name, parameters)
+
+
+def check_warnings(checks: Iterable[CheckSettings]) -> Iterator[str]:
+    """Yield the warnings of `risk_warnings` that the checks of a suite already show."""
+    for number, check in enumerate(checks, 1):
+        yield from _secret_warnings(f"check {number}", check.as_written())
 
 
 def _secret_warnings(sender: str, parameters: Mapping[str, Any]) -> Iterator[str]:

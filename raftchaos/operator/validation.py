@@ -22,7 +22,7 @@ from raftchaos.experiments.suites import ResolvedSuite
 from raftchaos.experiments.validation.loader import check_size, parse_submission, parse_suite
 from raftchaos.experiments.validation.validator_pool import ValidatorPool
 from raftchaos.faults.spec.traffic_access import Consent
-from raftchaos.operator.policy import OperatorPolicy, Spec, risk_warnings, service_warnings
+from raftchaos.operator.policy import OperatorPolicy, Spec, check_warnings, risk_warnings, service_warnings
 from raftchaos.suites.planning.discovery_memory import SeenSystem
 from raftchaos.suites.planning.plan_check import check_settings
 from raftchaos.suites.planning.selection import Exclusions
@@ -139,6 +139,7 @@ def analyze_suite_in_worker(policy_data: Mapping[str, Any], document: Json, name
     check_settings(suite, name)
     risks = {risk for experiment in suite.experiments for risk in risk_warnings(experiment)}
     risks.update(risk for service in suite.plan.services or () for risk in service_warnings(service))
+    risks.update(check_warnings(suite.plan.checks))
     return ExperimentAnalysis(tuple(sorted(namespaces)), tuple(sorted(risks)))
 
 

@@ -40,7 +40,7 @@ def check_requests(checks: Iterable[CheckSettings]) -> UserRequests:
     probes = []
     loads = []
     for number, check in enumerate(checks, 1):
-        fields = {key: value for key, value in check.as_written().items() if value is not None and key != "node"}
+        fields = {key: value for key, value in check.as_written().items() if key != "node"}
         identity = {"name": check_name(number, check), **_from_node(check.node)}
         if check.is_audit:
             loads.append(audit_load(fields, None) | identity)

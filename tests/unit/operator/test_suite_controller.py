@@ -274,6 +274,13 @@ async def test_a_password_in_an_application_gets_a_warning() -> None:
     assert analysis.risks == ("anyone who can read this resource sees the secret in the body of 'shop/web'",)
 
 
+async def test_a_password_in_a_check_gets_a_warning() -> None:
+    check = {"url": "https://web.shop/login", "method": "POST", "body": {"password": "hunter2"}, "login": None}
+    manifest = planned({"web": None}, checks=[check])
+    analysis = await analyze_suite("ann", POLICY, to_suite_document(manifest, POLICY), "weekly")
+    assert analysis.risks == ("anyone who can read this resource sees the secret in the body of 'check 1'",)
+
+
 def test_the_api_server_adds_nothing_to_a_signed_spec() -> None:
     """A resource of 0.5.0 was signed with the default of `description`. It would be read with any later one too."""
 
