@@ -137,6 +137,34 @@ def test_only_the_idle_connections_from_the_service_to_its_dependency_are_closed
     assert [program.durations() for program in spared] == [[0], [0]]
 
 
+def test_only_one_instance_of_the_dependency_is_frozen(a: Host, b: Host) -> None:
+    for host in (a, b):
+        Program(host, "cache", "serve :: 7000")
+    to_first, to_second = (Program(b, "shop", f"call {address} 7000", uid=2001) for address in (A, B))
+    for number, frozen, spared in ((1, to_first, to_second), (2, to_second, to_first)):
+        spared.wait_until_calls(is_fast)
+        started_at = time.time()
+        with injected(b, "frozen_server", **SHOP_TO_CACHE, instance=number):
+            frozen.wait_until_calls(math.isinf)
+        assert math.inf not in spared.durations(started_at)
+
+
+def test_reconnect_needs_a_consent_and_closes_only_the_connections_of_the_service(a: Host, b: Host) -> None:
+    Program(a, "cache", "serve :: 7000")
+    shop = Program(b, "shop", f"idle {A} 7001", uid=2001)
+    billing = Program(b, "billing", f"idle {A} 7001")
+    wait_until(lambda: shop.durations() and billing.durations(), TIMEOUT, "both are connected")
+    parameters = {**SHOP_TO_CACHE, "reconnect.dependencies": "store"}
+    refusal = b.attempt(f"{inject_command('partition', **parameters)} 2>&1")
+    assert "reconnect must close the connections from shop to store" in refusal.output
+    assert shop.durations() == [0]
+    with injected(b, "partition", "--allow closeDatabaseConnections", **parameters):
+        wait_until(lambda: shop.durations() == [0, math.inf], TIMEOUT, "the client's end is closed")
+        wait_until(lambda: a.run("ss -Htn sport = :7001").count("ESTAB") == 1, TIMEOUT, "the server's end is closed")
+        Program(b, "shop", f"call {A} 7001", uid=2001).wait_until_calls(is_fast)
+    assert billing.durations() == [0]
+
+
 @pytest.mark.parametrize("fault", ["packet_reject", "dead_connections"])
 def test_the_connections_of_a_container_are_closed_through_nat(a: Host, b: Host, fault: str) -> None:
     (b.folder / "in-container").write_text(
