@@ -99,6 +99,7 @@ def test_http_that_was_observed_or_named_is_recorded(protocols: list[str | None]
     assert errors.document["spec"]["steps"][0]["parameters"]["speaksHttp"] is True
     assert resolved(plan)["shop-db-errors"].steps[0].faults[0].type == "http_error"
     assert left_out_events(plan, *plan.dependencies) == {
+        LeftOut.REPLICAS_UNKNOWN,
         LeftOut.RESTART_WITHOUT_SUPERVISOR,
         LeftOut.NEW_ADDRESS_WITHOUT_NAME,
         LeftOut.DNS_WITHOUT_LOOKUP,
