@@ -146,7 +146,7 @@ async def test_a_plan_says_what_is_left_out_and_why(served: ServedPeers, watches
         never=["billing", "ngnix"],
         skip=[{"service": "shop", "event": "slow"}],
         accepted=[{"dependency": "db", "event": "long outage", "reason": "It is being replaced."}],
-        windowSeconds=160,
+        windowSeconds=190,
     )
     plan = await served.client.plan_suite(document)
     assert len(watches) == 1
