@@ -20,7 +20,6 @@ RESTART_SECONDS: Final = 180
 """The longest wait for a restart: twice the time after which systemd kills a unit that does not stop."""
 ERROR_FAULTS: Final[Mapping[str | None, tuple[str, Json]]] = {
     "http": ("http_error", {"statusCode": 503}),
-    "http2": ("http_error", {"statusCode": 503}),
     "grpc": ("grpc", {"status": "UNAVAILABLE"}),
     "redis": ("redis_error", {"error": "loading"}),
     "postgresql": ("postgresql_error", {"error": "query_canceled", "match": {"query": "*"}}),

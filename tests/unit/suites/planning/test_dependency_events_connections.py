@@ -54,11 +54,15 @@ def test_read_only_connections_need_the_consent(protocol: str) -> None:
     assert read_only.faults[0].parameters["onlyOpenConnections"] is True
 
 
-@pytest.mark.parametrize(("protocol", "fault_type"), [("grpc", "grpc"), ("http2", "http_error")])
-def test_the_errors_of_http2_need_the_consent_since_streams_may_be_open(protocol: str, fault_type: str) -> None:
-    plan = plan_for(protocol)
+def test_the_errors_of_grpc_need_the_consent_since_streams_may_be_open() -> None:
+    plan = plan_for("grpc")
     assert LeftOut.ERRORS_WITHOUT_CONSENT in left_out_events(plan, *plan.dependencies)
-    assert [step.scenario for step in steps_of(plan._replace(consents=CONSENTS), FaultKind.ERRORS)] == [fault_type]
+    assert [step.scenario for step in steps_of(plan._replace(consents=CONSENTS), FaultKind.ERRORS)] == ["grpc"]
+
+
+def test_plain_http2_gets_no_errors() -> None:
+    plan = plan_for("http2")._replace(consents=CONSENTS)
+    assert LeftOut.ERRORS_OF_UNSUPPORTED_PROTOCOL in left_out_events(plan, *plan.dependencies)
 
 
 def test_an_encrypted_database_gets_errors_only_if_tls_may_be_turned_off() -> None:
