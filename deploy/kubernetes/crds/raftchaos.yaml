@@ -141,6 +141,7 @@ spec:
                       - traffic
                       - http
                       - tcp
+                      - grpc
                       - prometheus
                       - alert
                       - kubernetes
@@ -613,8 +614,8 @@ spec:
                       properties:
                         read:
                           description: URL from which the records are read back. If the URL contains `{record}`, it is requested
-                            once for each record, and `missingStatus` means that the record is missing. Otherwise, a single
-                            response must list all records. A response must contain the names of its records.
+                            for each record, and `missingStatus` means that the record is missing. Otherwise, a single response
+                            must list all records. A response must contain the names of its records.
                           type: string
                           maxLength: 1024
                         beforeRead:
@@ -766,7 +767,7 @@ spec:
                             in seconds; default 15. A demoted Redis master keeps confirming writes for 11 s before it discards
                             them, so a shorter delay could miss that loss. If records are missing, raftchaos waits this long
                             once more for them to appear. While no write from after the faults is visible, it waits for up
-                            to `recoveryTimeoutSeconds`.
+                            to `recoveryTimeoutSeconds`. With a `service` probe, it also waits while a backlog drains.
                           type: number
                           default: 15.0
                           minimum: 0
@@ -1767,25 +1768,12 @@ spec:
                   experiment of the suite has left broken.
                 x-kubernetes-preserve-unknown-fields: true
               checks:
-                description: The requests that the system's users need.
+                description: The URLs and job audits by which all cells are judged.
                 type: array
                 maxItems: 8
                 items:
-                  description: A request that the system's users need.
                   type: object
-                  required:
-                  - url
-                  properties:
-                    url:
-                      description: URL that every planned cell requests. It must work before and after the faults.
-                      type: string
-                      maxLength: 1024
-                    node:
-                      description: The node that requests it. A loopback URL needs one if the services run on different nodes.
-                      type: string
-                      pattern: ^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$
-                      minLength: 1
-                      maxLength: 63
+                  x-kubernetes-preserve-unknown-fields: true
               outageSeconds:
                 description: Length of the long outages, in seconds; default 65.
                 type: integer
@@ -1874,8 +1862,8 @@ spec:
                       minLength: 1
                       maxLength: 320
                     event:
-                      description: 'One of slow, errors, short outage, long outage, restart, failover, new address, DNS fails,
-                        start during outage, one instance; default: any.'
+                      description: 'One of slow, errors, short outage, long outage, restart, failover, replica down, new address,
+                        DNS fails, start during outage, one instance; default: any.'
                       type: string
                     reason:
                       description: Why they are skipped.
@@ -1903,8 +1891,8 @@ spec:
                       minLength: 1
                       maxLength: 320
                     event:
-                      description: 'One of slow, errors, short outage, long outage, restart, failover, new address, DNS fails,
-                        start during outage, one instance; default: any.'
+                      description: 'One of slow, errors, short outage, long outage, restart, failover, replica down, new address,
+                        DNS fails, start during outage, one instance; default: any.'
                       type: string
                     reason:
                       description: Why a failure is accepted.
@@ -2098,7 +2086,7 @@ spec:
                     type: integer
                   stopReason:
                     description: 'Why the run ended early: cancelled, halted, frozen, outOfTime, abandoned, tokenInvalid,
-                      restored, stateFull.'
+                      restored, stateFull, checkFailed.'
                     type: string
         x-kubernetes-validations:
         - rule: size(self.metadata.name) <= 63 && self.metadata.name.matches('^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$')
