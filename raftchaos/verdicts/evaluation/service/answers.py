@@ -65,8 +65,8 @@ _CLEAN_REQUESTS: Final = 60
 _LASTING_P_VALUE: Final = 0.02
 FLAWLESS_REQUESTS: Final = 200
 """By the rule of three, a route with this many good requests in a row usually fails less often than `_NOISE_SHARE`."""
-_HEALTH_CHECK: Final = re.compile(r"/(health(z|check)?|read(y|yz|iness)|live(z|ness)?|status|ping|up)(/|$)")
-"""A route that may report the state of a dependency on purpose, without calling it."""
+_HEALTH_CHECK: Final = re.compile(r"/(health(z|check)?|read(y|yz|iness)|live(z|ness)?|status|ping|up|metrics)(/|$)")
+"""A route that serves no user, and may report the state of a dependency on purpose, without calling it."""
 _OVERLAP_P_VALUE: Final = 0.01
 _MAX_OVERLAP_SHARE: Final = 0.4
 """A route with calls during more of its requests is never said to be unrelated, however busy the service is."""
@@ -424,6 +424,17 @@ def find_mostly_bad_route(seconds: Sequence[Second], baselines: Baselines) -> st
         if 2 * sum(tally.bad for tally in tallies) > sum(tally.total for tally in tallies):
             return name
     return None
+
+
+def has_hidden_statuses(seconds: Sequence[Second], baselines: Baselines) -> bool:
+    """Return whether most answers of a route had an unknown status other than success, and yet count as good."""
+    surplus: Counter[str] = Counter()
+    for second in seconds:
+        for route in second.activity.routes:
+            usual = baselines.get(route.route, _NEW_ROUTE)
+            if usual.is_frequent and not usual.is_rarely_declined:
+                surplus[route.route] += 2 * min(route.declined, route.unverified) - route.ended
+    return any(count > 0 for count in surplus.values())
 
 
 def _summarize(route: str, tallies: Sequence[_Tally]) -> Evidence | None:

@@ -38,6 +38,7 @@ class Baseline(NamedTuple):
     work: WorkBaseline
     has_dependency: bool
     is_of_watcher: bool
+    is_of_caller: bool
     losses: Sequence[content.Loss] = ()
     """The routes and checks whose responses have since fallen far below their usual sizes."""
 
@@ -55,6 +56,7 @@ def learn_baseline(all_seconds: Sequence[Second], expectations: Expectations) ->
         work=work.learn_work(seconds, expectations, serves_requests=bool(calling_routes)),
         has_dependency=expectations.dependency is not None,
         is_of_watcher=expectations.watcher is not None,
+        is_of_caller=expectations.watcher is not None and expectations.watcher.is_caller,
     )
 
 
@@ -72,7 +74,8 @@ def object_to_baseline(baseline: Baseline) -> Evidence | None:
     """Return why the first fault must wait, or None as soon as there is enough to compare the service with."""
     latest_seconds = baseline.seconds[-_HEALTH_SECONDS:]
     problem = answers.find_failing_baseline(latest_seconds)
-    if not any(second.activity.processes or second.activity.ended for second in latest_seconds):
+    is_running = any(second.activity.processes or second.activity.ended for second in latest_seconds)
+    if not (is_running or baseline.is_of_caller):  # A timer may start a caller.
         problem = Evidence(ServiceCause.NOT_RUNNING)
     if problem and baseline.observed_seconds >= _UNHEALTHY_BASELINE_SECONDS:
         return problem

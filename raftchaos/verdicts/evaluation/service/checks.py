@@ -17,7 +17,8 @@ def gather_check_evidence(all_series: Iterable[ProbeSeries], last_job_done_ms: i
         probe = series.probe
         if (port := _port_of_kept_connection(probe)) is not None:
             ports.add(port)
-            has_met_fault |= series.bad > 0
+            usual_errors = sum(measurement.bad for measurement in series.baseline_measurements())
+            has_met_fault |= series.bad - usual_errors > usual_errors
         has_met_fault |= probe.traits.source is EvidenceSource.MONITORING and not probe.traits.is_safeguard
     return CheckEvidence(frozenset(ports), has_met_fault, last_job_done_ms or 0)
 

@@ -1,7 +1,7 @@
 """Decides what has happened to an instance under the faults: a failure, some harm, or nothing that proves anything."""
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from raftchaos.common.records.record import MAX_INT64
@@ -53,12 +53,9 @@ def find_failure(
     crash = processes.find_exit(exposed, baseline.processes)
     if crash and crash.cause is ServiceCause.CRASHED:
         return crash
-    next_starts_ms = [*(fault.start_ms for fault in steps[1:]), MAX_INT64]
-    for fault, next_start_ms in zip(steps, next_starts_ms, strict=False):
-        # Under `until`, a client has longer to notice. Without a dependency, the fault may hold the answers back.
-        may_wait = fault.is_until_recovered or expectations.dependency is None
+    for fault, next_start_ms in _with_next_starts(steps):
         step_seconds = between(exposed, fault.start_ms, next_start_ms)
-        if not may_wait and (hang := answers.find_hang(step_seconds, baseline.routes)):
+        if not _may_wait(fault, expectations) and (hang := answers.find_hang(step_seconds, baseline.routes)):
             return hang
         until_ms = next_start_ms if fault.kind is PeriodKind.ONE_SHOT else fault.end_ms + SECOND_MS
         under_fault = between(step_seconds, 0, until_ms)
@@ -71,6 +68,15 @@ def find_failure(
         if outage:
             return outage
     return None
+
+
+def _with_next_starts(steps: Sequence[FaultPeriod]) -> Iterator[tuple[FaultPeriod, int]]:
+    return zip(steps, [*(fault.start_ms for fault in steps[1:]), MAX_INT64], strict=False)
+
+
+def _may_wait(fault: FaultPeriod, expectations: Expectations) -> bool:
+    """Return whether a request may hang. `until` allows longer to notice, and a fault on all links holds answers."""
+    return fault.is_until_recovered or expectations.dependency is None
 
 
 def find_switch_crash(disturbed: Sequence[Second], steps: Sequence[FaultPeriod], baseline: Baseline) -> Evidence | None:
@@ -135,10 +141,7 @@ def _strongest_claim(
     requests = Counter()
     for second in exposed:
         requests.update({route.route: route.good for route in second.activity.routes if route.good})
-    has_worked = baseline.work.has_work and not set(baseline.work.faulted_kinds).isdisjoint(
-        work.running_kinds(seconds, baseline.work, steps[-1].onset_ms)
-    )
-    is_worker = has_worked and not baseline.calling_routes
+    is_worker = not baseline.calling_routes and work.has_resumed(seconds, baseline.work, steps[-1])
     is_judged_by_answers = must_keep_answering and bool(requests) and not unread_clients.find_ports(seconds, baseline)
     has_answered_without_dependency = bool(requests) and expectations.dependency is None
     has_reconnected = any(_has_called_to_reconnect(seconds, fault) for fault in steps)
@@ -160,7 +163,8 @@ def _find_harm(
     exposed: Sequence[Second], steps: Sequence[FaultPeriod], baseline: Baseline, avoidance: Evidence | None = None
 ) -> Evidence | None:
     """Return the worst that has happened to a service short of a failure, or None."""
-    exit_ = processes.find_exit(before_restart(exposed, steps), baseline.processes)
+    is_permanent = baseline.processes.lasting > 0
+    exit_ = processes.find_exit(before_restart(exposed, steps), baseline.processes) if is_permanent else None
     return (
         exit_ or avoidance or answers.find_bad_answers(exposed, baseline.routes) or content.find_harm(baseline.losses)
     )
@@ -173,13 +177,27 @@ def judge_unread_clients(
     baseline: Baseline,
     expectations: Expectations,
 ) -> Evidence | None:
-    """Return what is known of the clients that cannot be read, or None if a check speaks for all of them."""
-    ports = unread_clients.find_ports(seconds, baseline)
-    if not (ports and steps) or unread_clients.has_check_as_witness(ports, exposed, expectations.checks):
+    """Return what is known of the clients that cannot be read, or None if a check speaks for all of them.
+
+    No check disproves a hang, since it gives up sooner than a client without a timeout.
+    """
+    if not steps:
         return None
-    may_wait = expectations.dependency is None or any(fault.is_until_recovered for fault in steps)
-    hang = None if may_wait else unread_clients.find_hang(ports, before_restart(exposed, steps), baseline.seconds)
-    return hang or Evidence(ServiceCause.ANSWERS_UNREADABLE, count=min(ports))
+    ports = unread_clients.find_ports(seconds, baseline)
+    for fault, next_start_ms in _with_next_starts(steps):
+        if _may_wait(fault, expectations):
+            continue
+        step_seconds = between(before_restart(exposed, steps), fault.start_ms, next_start_ms)
+        if hang := unread_clients.find_hang(ports, step_seconds, baseline.seconds):
+            return hang
+    must_be_good = between(exposed, steps[-1].end_ms if expectations.tolerated_outage_ms is None else 0)
+    periods = (must_be_good, between(must_be_good, 0, steps[-1].end_ms))
+    if any(answers.has_hidden_statuses(period, baseline.routes) for period in periods):
+        links = (link for second in exposed for link in second.activity.links)
+        ports |= {link.port for link in links if link.is_http and link.is_http2}
+    if not ports or unread_clients.has_check_as_witness(ports, exposed, expectations.checks):
+        return None
+    return Evidence(ServiceCause.ANSWERS_UNREADABLE, count=min(ports))
 
 
 def explain_missing_evidence(

@@ -2,6 +2,7 @@
 
 from collections.abc import Collection, Iterable
 from functools import reduce
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -17,6 +18,9 @@ from raftchaos.experiments.statuses import ReasonCategory
 from raftchaos.verdicts.evaluation.causes.confounders import find_confounder
 from raftchaos.verdicts.evaluation.service.judge import Judgment
 from raftchaos.verdicts.evaluation.service.series import ServiceSeries, worst_finding
+
+_MIN_WITNESSED_SHARE: Final = 0.25
+"""The share of a service's unread traffic that its callers must make. The two ends may split messages differently."""
 
 
 def find_service_failure(state: ExecutionState, task: Task, all_series: Iterable[ServiceSeries]) -> Explanation | None:
@@ -101,30 +105,27 @@ def _finding_of(series: ServiceSeries, judgment: Judgment, all_series: Collectio
     """Return an instance's finding, unless that is a pass for clients whom nobody has heard."""
     finding = judgment.finding
     doubt = judgment.without_witness
-    if doubt is None or finding.is_failure or _has_caller_as_witness(series, all_series, frozenset()):
+    if doubt is None or finding.is_failure or _has_callers_as_witnesses(series, all_series, frozenset()):
         return finding
     # A caller's own clients do not decide whether the tested service can be judged.
     is_pass = finding.result is not ServiceResult.UNKNOWN and series.probe.watch_role is None
     return doubt if doubt.is_failure or is_pass else finding
 
 
-def _has_caller_as_witness(
+def _has_callers_as_witnesses(
     series: ServiceSeries, all_series: Collection[ServiceSeries], visited: frozenset[ServiceSeries]
 ) -> bool:
-    """Return whether a watched caller uses a service, and shows how its own clients fare."""
+    """Return whether a fair share of a service's clients are watched callers that show how their own clients fare."""
+    service = series.probe.watched_service
+    witnessed_messages = 0
     for caller in all_series:
-        probe = caller.probe
-        if caller in visited or (probe.watch_role, probe.watched_dependency) != (
-            "caller",
-            series.probe.watched_service,
-        ):
+        if caller in visited or (caller.probe.watch_role, caller.probe.watched_dependency) != ("caller", service):
             continue
-        witnesses = [judgment for judgment in caller.judgments() if judgment.is_witness]
-        if any(judgment.serves_requests or judgment.without_witness is None for judgment in witnesses):
-            return True
-        if witnesses and _has_caller_as_witness(caller, all_series, visited | {caller}):
-            return True
-    return False
+        has_witnesses = _has_callers_as_witnesses(caller, all_series, visited | {caller})
+        for judgment in caller.judgments():
+            if has_witnesses or judgment.serves_requests or judgment.without_witness is None:
+                witnessed_messages += judgment.dependency_messages
+    return witnessed_messages > _MIN_WITNESSED_SHARE * sum(each.unread_messages for each in series.judgments())
 
 
 def _confound(state: ExecutionState, task: Task, failure: ServiceFinding, at_ms: int) -> Confounded | None:

@@ -33,7 +33,18 @@ from raftchaos.experiments.reasons.service import (
     Suspect,
     WatcherFinding,
 )
-from raftchaos.verdicts.evaluation.service import answers, content, exposure, leaks, processes, recovery, suspects, work
+from raftchaos.probes.results.service_activity import LinkRole
+from raftchaos.verdicts.evaluation.service import (
+    answers,
+    content,
+    exposure,
+    leaks,
+    processes,
+    recovery,
+    suspects,
+    unread_clients,
+    work,
+)
 from raftchaos.verdicts.evaluation.service.baseline import (
     Baseline,
     connects_for_each_call,
@@ -91,8 +102,10 @@ class Judgment(NamedTuple):
     connects_for_each_call: bool = False
     without_witness: ServiceFinding | None = None
     """The finding that replaces a pass unless a caller speaks for the clients that cannot be read, if there are any."""
-    is_witness: bool = False
-    """Whether the service has called its dependency since the first fault, and so shows how that treats its clients."""
+    unread_messages: int = 0
+    """The number of messages with those clients since the first fault."""
+    dependency_messages: int = 0
+    """The number of messages with the dependency since then, which is how much of its traffic a caller speaks for."""
     serves_requests: bool = False
     """Whether requests could be read, other than health checks."""
 
@@ -119,9 +132,8 @@ def judge_service(  # noqa: C901 - one flat branch for each kind of finding, in 
     steps = [fault for fault in faults if fault.kind is not PeriodKind.SWITCH]
     disturbed = exposure.before_restart(between(seconds, faults[0].onset_ms - SECOND_MS), steps)
     restarts = processes.count_restarts(disturbed)
-    has_unchecked_work = baseline.work.has_work and any(
-        second.activity.background_calls or not baseline.calling_routes for second in baseline.seconds
-    )
+    unread_ports = unread_clients.find_ports(seconds, baseline)
+    has_unchecked_work = _has_work_outside_requests(baseline, unread_ports)
 
     def to_finding(evidence: Evidence, step: str | None, *, is_failure: bool = False) -> ServiceFinding:
         return structs.replace(
@@ -184,9 +196,19 @@ def judge_service(  # noqa: C901 - one flat branch for each kind of finding, in 
         longest_wait_ms=answers.longest_wait_ms(exposed, baseline.routes),
         connects_for_each_call=connects_for_each_call(baseline.seconds),
         without_witness=without_witness,
-        is_witness=any(second.link().messages for second in exposed),
+        unread_messages=unread_clients.count_messages(exposed, LinkRole.CLIENTS, unread_ports),
+        dependency_messages=unread_clients.count_messages(exposed, LinkRole.DEPENDENCY),
         serves_requests=answers.serves_requests(baseline.routes, exposed),
     )
+
+
+def _has_work_outside_requests(baseline: Baseline, unread_ports: set[int]) -> bool:
+    """Return whether a service was seen to do work that no request accounts for, and that may thus be jobs."""
+    if baseline.calling_routes and not any(second.activity.background_calls for second in baseline.seconds):
+        return False
+    # Beside readable requests, a busy port is more likely that of workers or peers than that of the users.
+    user_ports = () if baseline.calling_routes else unread_ports
+    return work.has_work_apart_from(user_ports, baseline.seconds, baseline.work)
 
 
 def _finding(

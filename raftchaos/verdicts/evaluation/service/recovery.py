@@ -8,6 +8,7 @@ from raftchaos.cluster.state.damage import StoppedWork
 from raftchaos.experiments.reasons.service import (
     ServiceCause,
 )
+from raftchaos.probes.results.service_activity import LinkRole
 from raftchaos.verdicts.evaluation.service import answers, content, processes, suspicions, work
 from raftchaos.verdicts.evaluation.service.baseline import (
     Baseline,
@@ -97,7 +98,10 @@ def judge_recovery(
             seconds, baseline.work, fault, since_ms, min(expectations.recovery_ms, limit_ms), expectations
         ),
     ]
-    if is_time_over and suspicions.is_suspicion_cleared(parts[-1], seconds, baseline, fault, expectations):
+    is_bystander = baseline.is_of_caller and work.is_link_untouched(seconds, baseline.work, fault)
+    if is_bystander or (
+        is_time_over and suspicions.is_suspicion_cleared(parts[-1], seconds, baseline, fault, since_ms, expectations)
+    ):
         parts.pop()
     objections = [part.objection for part in parts if part.objection]
     is_read_only = is_under_fault and fault.kind is PeriodKind.OLD_CONNECTIONS_REFUSING
@@ -113,7 +117,15 @@ def judge_recovery(
     reason = _explain_objection(_main_objection(objections), seconds, baseline, fault, since_ms, is_under_fault)
     if reason.cause is ServiceCause.SERVER_SLOW:
         return Recovery(reason)
+    if reason.cause is ServiceCause.EXITED and reason.exit_status == 0 and _may_be_batch_job(baseline):
+        return Recovery(replace(reason, cause=ServiceCause.PROCESS_MISSING))
     return Recovery(reason, damage=tuple(defect for part in parts for defect in part.damage))
+
+
+def _may_be_batch_job(baseline: Baseline) -> bool:
+    """Return whether a service may end once its work is done: it is a caller, and has no clients."""
+    links = (link for second in baseline.seconds for link in second.activity.links)
+    return baseline.is_of_caller and not baseline.routes and all(link.role is not LinkRole.CLIENTS for link in links)
 
 
 def _min_loss_ms(fault: FaultPeriod, expectations: Expectations) -> int:

@@ -13,6 +13,7 @@ from raftchaos.verdicts.evaluation.service.baseline import (
 )
 from raftchaos.verdicts.evaluation.service.records import (
     RECENT_MS,
+    SECOND_MS,
     Expectations,
     FaultPeriod,
     Recovery,
@@ -22,7 +23,12 @@ from raftchaos.verdicts.evaluation.service.records import (
 
 
 def is_suspicion_cleared(
-    work_part: Recovery, seconds: Sequence[Second], baseline: Baseline, fault: FaultPeriod, expectations: Expectations
+    work_part: Recovery,
+    seconds: Sequence[Second],
+    baseline: Baseline,
+    fault: FaultPeriod,
+    since_ms: int,
+    expectations: Expectations,
 ) -> bool:
     """Return whether the traffic that has stopped is that of clients, and those who still come are served well."""
     if work_part.objection is None or work_part.objection.cause is not ServiceCause.WORK_NOT_SEEN:
@@ -35,12 +41,27 @@ def is_suspicion_cleared(
         )
         exposed = between(seconds, fault.onset_ms)
         return is_checked and unread_clients.has_check_as_witness(ports, exposed, expectations.checks)
+    # A cache in front of a service may have kept its fallback, so missing requests excuse only an unharmed watcher.
+    if (
+        baseline.is_of_watcher
+        and not baseline.losses
+        and _lacks_requests(between(seconds, since_ms + SECOND_MS), baseline)
+    ):
+        return True
     if {defect.role for defect in stopped} != {LinkRole.DEPENDENCY}:
         return False
     has_fewer_calls = any(defect.is_sent for defect in stopped) and _has_own_work(baseline) is False
     return avoids_dependency(seconds, baseline, expectations) or (
         has_fewer_calls and _answers_well(seconds, baseline, expectations)
     )
+
+
+def _lacks_requests(seconds: Sequence[Second], baseline: Baseline) -> bool:
+    """Return whether only requests used to call the dependency, and too few have come to bring that traffic back."""
+    routes = baseline.calling_routes
+    busy_seconds = sum(any(route.route in routes for route in second.activity.routes) for second in seconds)
+    only_serves = bool(routes) and baseline.work.is_polled and _has_own_work(baseline) is False
+    return only_serves and busy_seconds < work.RESUMED_SLOTS
 
 
 def _has_own_work(baseline: Baseline) -> bool | None:

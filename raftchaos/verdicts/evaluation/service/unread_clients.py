@@ -1,16 +1,17 @@
 """The rules for clients whose requests cannot be read, as under TLS. What cannot be read has not passed.
 
 Times and closed connections can prove a hang. They cannot rule out an error, nor a hang among the streams of one
-connection. So a pass needs a witness: a check that takes the same way as these clients, or a caller that is watched.
+connection. So a pass needs a witness: a check that takes the same way as these clients, or watched callers that
+make up a fair share of them.
 """
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Final
 
 from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.probes.results.service_activity import LinkRole
-from raftchaos.verdicts.evaluation.service import answers
+from raftchaos.verdicts.evaluation.service import answers, work
 from raftchaos.verdicts.evaluation.service.baseline import Baseline
 from raftchaos.verdicts.evaluation.service.records import CheckEvidence, Evidence, Second, is_observed
 
@@ -23,14 +24,22 @@ _MIN_HANGING_CLIENTS: Final = 3
 def find_ports(seconds: Sequence[Second], baseline: Baseline) -> set[int]:
     """Return the ports on which a service has answered clients that cannot be read.
 
-    A port that was rarely used before the faults counts only if the service shows nothing else of its job.
+    A port that was rarely used before the faults counts only if the service shows nothing of its job apart from it.
     """
-    links = (link for second in seconds for link in second.activity.links)
-    readable_ports = {link.port for link in links if link.is_http}
-    if not (baseline.work.has_steady_work or answers.serves_requests(baseline.routes, seconds)):
-        return _count_answering_seconds(seconds).keys() - readable_ports
     counts = _count_answering_seconds(baseline.seconds)
-    return {port for port, count in counts.items() if count >= _MIN_BUSY_SHARE * len(baseline.seconds)} - readable_ports
+    ports = {port for port, count in counts.items() if count >= _MIN_BUSY_SHARE * len(baseline.seconds)}
+    if not answers.serves_requests(baseline.routes, seconds):
+        rare_ports = _count_answering_seconds(seconds).keys() - ports
+        has_own_work = work.has_work_apart_from(rare_ports, baseline.seconds, baseline.work)
+        if not (baseline.work.has_steady_work and has_own_work):
+            ports |= rare_ports
+    return ports - answers.find_http_ports(seconds)
+
+
+def count_messages(seconds: Sequence[Second], role: LinkRole, ports: Iterable[int] = (0,)) -> int:
+    """Return the number of messages in both directions, which is about the same at both ends of a link."""
+    links = (second.link(role, port) for port in ports for second in seconds)
+    return sum(counts.first_half + counts.second_half for link in links for counts in link.messages)
 
 
 def _count_answering_seconds(seconds: Sequence[Second]) -> Counter[int]:

@@ -7,7 +7,7 @@ A kind that does not come back is only a *suspicion*, since its producer may hav
 a revert or a restart have to settle it. A lower rate never counts, because no threshold separates it from chance.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 from itertools import pairwise
 from typing import Final, NamedTuple
@@ -42,7 +42,7 @@ _MIN_IRREGULAR_SPAN_MS: Final = 3000
 """Messages that lie closer together may be a single event, which need not recur."""
 _RUN_UP_GAPS: Final = 3
 """A kind ran up to a fault if it was busy twice within this many of its longest gaps, plus as many seconds."""
-_RESUMED_SLOTS: Final = 3
+RESUMED_SLOTS: Final = 3
 _MAX_BACKOFF_MS: Final = 70_000
 """A client that has not tried to connect for this long has given up. Backoffs commonly end at a minute."""
 _MAX_REPLIES_PER_REQUEST: Final = 1.2
@@ -139,11 +139,6 @@ class WorkBaseline(NamedTuple):
     def has_steady_work(self) -> bool:
         """Whether a link that gets the faults has steady messages which are too large for heartbeats."""
         return any(kind.is_steady and kind.typical_class > _ENCRYPTED_PING_CLASS for kind in self.faulted_kinds)
-
-    @property
-    def has_work(self) -> bool:
-        """Whether a link that gets the faults has any messages that need not be heartbeats."""
-        return any(kind.typical_class > _PING_CLASS for kind in self.faulted_kinds)
 
     @property
     def only_listens(self) -> bool:
@@ -245,6 +240,16 @@ def _bands(size_classes: Iterable[int]) -> list[frozenset[int]]:
     return [frozenset(range(group[0] - 1, group[-1] + 2)) for group in groups]
 
 
+def has_work_apart_from(ports: Collection[int], baseline: Sequence[Second], usual: WorkBaseline) -> bool:
+    """Return whether most of a service's work was in seconds in which the clients of these ports were silent."""
+    clients = {Link(LinkRole.CLIENTS, port) for port in ports}
+    traffic = _traffic(baseline)
+    with_clients = {second.end_ms for link in clients for second in traffic.get(link, ()) if second.messages}
+    apart = _traffic([second for second in baseline if second.end_ms not in with_clients])
+    kinds = [kind for kind in usual.faulted_kinds if kind.typical_class > _PING_CLASS]
+    return any(2 * len(kind.busy_slots(apart)) > len(kind.busy_slots(traffic)) for kind in kinds)
+
+
 # ---- After the faults
 
 
@@ -295,7 +300,7 @@ def judge_recovery(
     traffic = _traffic(between(seconds, since_ms + SECOND_MS))
     kinds = [kind for kind in running_kinds(seconds, usual, fault.onset_ms) if not _is_dismissed(kind, expectations)]
     slots = {kind: kind.busy_slots(traffic) for kind in kinds}
-    missing = [kind for kind in kinds if len(slots[kind]) < (_RESUMED_SLOTS if kind.is_steady else 1)]
+    missing = [kind for kind in kinds if len(slots[kind]) < (RESUMED_SLOTS if kind.is_steady else 1)]
     if not missing:
         paused = [kind for kind in kinds if kind.is_steady and slots[kind][0] - since_ms > 2 * kind.longest_gap_ms]
         return Recovery(dead_connection, max((slots[kind][0] for kind in paused), default=0))
@@ -312,6 +317,21 @@ def judge_recovery(
     if usual.only_listens and any(kind.stream.link == _DEPENDENCY for kind in missing):
         evidence = replace(evidence, cause=_why_nothing_arrives(seconds, fault, since_ms))
     return Recovery(evidence, damage=tuple(map(_as_defect, stopped)))
+
+
+def has_resumed(seconds: Sequence[Second], usual: WorkBaseline, fault: FaultPeriod) -> bool:
+    """Return whether work that met a fault was seen again. Work that is merely no longer expected proves nothing."""
+    since_ms = fault.end_ms if fault.end_ms < seconds[-1].end_ms else fault.start_ms
+    traffic = _traffic(between(seconds, since_ms + SECOND_MS))
+    kinds = set(usual.faulted_kinds).intersection(running_kinds(seconds, usual, fault.onset_ms))
+    return any(kind.typical_class > _PING_CLASS and kind.busy_slots(traffic) for kind in kinds)
+
+
+def is_link_untouched(seconds: Sequence[Second], usual: WorkBaseline, fault: FaultPeriod) -> bool:
+    """Return whether nothing was expected on the link to the dependency, and nothing has happened there in a fault."""
+    links = [second.link() for second in between(seconds, fault.onset_ms - 2 * SECOND_MS)]
+    is_unused = not usual.faulted_kinds and not any(link.messages or link.attempts for link in links)
+    return is_unused and len({link.open_connections for link in links}) == 1
 
 
 def _is_dismissed(kind: Kind, expectations: Expectations) -> bool:
@@ -396,7 +416,7 @@ def find_slow_server(recent: Sequence[Second], baseline: Sequence[Second]) -> in
         usual_ms = max(second.link(*link).longest_wait_ms for second in baseline)
         waits_ms = [second.link(*link).longest_wait_ms for second in recent if second.link(*link).longest_wait_ms]
         slow_seconds = sum(wait_ms > _SLOW_MARGIN_MS + _SLOW_FACTOR * usual_ms for wait_ms in waits_ms)
-        is_slow = slow_seconds >= max(_RESUMED_SLOTS, len(waits_ms) / 2)
+        is_slow = slow_seconds >= max(RESUMED_SLOTS, len(waits_ms) / 2)
         if is_slow and _calls_per_request(link, recent) < RETRY_FACTOR * _calls_per_request(link, baseline):
             return max(waits_ms)
     return None
@@ -452,7 +472,7 @@ def is_repaired(defect: StoppedWork, seconds: Sequence[Second]) -> bool:
         may_be_server = defect.role is LinkRole.SERVER and (link == _DEPENDENCY or is_any_server)
         if link == (defect.role, defect.port) or (may_be_server and link.role is not LinkRole.CLIENTS):
             kind = Kind(Stream(link, defect.is_sent), size_classes, includes_handshakes=True)
-            if len(kind.busy_slots(traffic)) >= _RESUMED_SLOTS:
+            if len(kind.busy_slots(traffic)) >= RESUMED_SLOTS:
                 return True
     return False
 
@@ -489,8 +509,12 @@ def has_left_old_connections_unused(seconds: Sequence[Second], fault: FaultPerio
 
 
 def _as_defect(kind: Kind) -> StoppedWork:
+    """Return a kind as the range around its typical size. A wider range could include another kind's heartbeats."""
     role, port = kind.stream.link
-    return StoppedWork(role, port, kind.stream.is_sent, max(0, min(kind.size_classes)), max(kind.size_classes))
+    foreign_classes = _ALL_CLASSES - kind.size_classes
+    first = max((number + 1 for number in foreign_classes if number < kind.typical_class), default=0)
+    last = min((number - 1 for number in foreign_classes if number > kind.typical_class), default=max(_ALL_CLASSES))
+    return StoppedWork(role, port, kind.stream.is_sent, first, last)
 
 
 def defect_label(defect: StoppedWork) -> str:

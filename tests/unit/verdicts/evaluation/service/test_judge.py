@@ -944,7 +944,7 @@ def test_every_finding_has_words_and_fits_into_the_log(cause: Cause) -> None:
         name, ServiceResult.NOT_RECOVERED, cause, is_failure=True, step=name, subject=name, dependency=name, **numbers
     )
     assert describe_finding(finding).isprintable()
-    assert advise_on_finding(finding) or cause in (Cause.REQUESTS_WELL, Cause.WORK_RESUMED)
+    assert advise_on_finding(finding) or cause in (Cause.REQUESTS_WELL, Cause.WORK_RESUMED, Cause.WELL_AFTER_RESTART)
     assert len(pack(finding)) <= limits.MAX_SERVICE_REASON_BYTES
     names = dict.fromkeys(("step", "subject", "dependency", "service"), name[:MAX_WATCHER_NAME_BYTES])
     of_watcher = WatcherFinding(**{**msgspec.structs.asdict(finding), **names})
