@@ -34,7 +34,7 @@ async def collect_and_judge(
 ) -> JudgedCell:
     """Ask the nodes for their records of a finished task, and judge its cell."""
     report = await reports.collect(summary, peer.state, peer.machine.applied_index, int(1000 * peer.clock.wall()))
-    return judge_cell(position, summary, report)
+    return with_broken_caller(judge_cell(position, summary, report), report, peer.state)
 
 
 class CellRecorder:
@@ -68,7 +68,6 @@ class CellRecorder:
         encoded_summary = self._peer.state.finished_tasks.get(task)
         summary = None if encoded_summary is None else decode_summary(encoded_summary)
         judged = None if summary is None else await self._try_to_judge(definition, summary)
-        judged = None if judged is None else with_broken_caller(judged, self._peer.state)
         # Meanwhile, a later task may have become the latest of the cell.
         history = None
         if cell := awaiting_cell(self._peer.state.cells, task):

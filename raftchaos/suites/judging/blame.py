@@ -7,6 +7,7 @@ from raftchaos.cluster.state.damage import short_name
 from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.experiments.cells import CellFinding
 from raftchaos.experiments.reasons.service import ServiceFinding
+from raftchaos.probes.spec.resolved import ResolvedProbe
 from raftchaos.suites.judging.judged_cell import JudgedCell
 from raftchaos.verdicts.results.report import TaskReport
 
@@ -19,18 +20,20 @@ def caller_in_finding(summary: FinishedTask, report: TaskReport, finding: CellFi
         seen = summary.evaluation.service_finding
     else:
         return None
-    if seen is None or report.experiment is None:
-        return None
-    callers = (probe for probe in report.experiment.watchers if probe.watch_role == "caller")
-    return next((probe.watched_service for probe in callers if probe.name == seen.probe), None)
+    return next((probe.watched_service for probe in _callers(report) if seen and probe.name == seen.probe), None)
 
 
-def with_broken_caller(judged: JudgedCell, state: ClusterState) -> JudgedCell:
+def with_broken_caller(judged: JudgedCell, report: TaskReport, state: ClusterState) -> JudgedCell:
     """Return a cell that blames the service which its task has marked as broken. That mark weighs all probes."""
     judgment = judged.judgment
-    marks = (known for known in state.broken_services.values() if known.task == judgment.task)
-    names = [known.name for known in marks if not known.name.endswith(judgment.experiment)]
-    if not (names and judgment.is_service_broken):
+    marked = {known.name for known in state.broken_services.values() if known.task == judgment.task}
+    if not (marked and judgment.is_service_broken):
         return judged
-    caller = None if short_name(judgment.position.service) in names else names[0]
+    callers = (str(probe.watched_service) for probe in _callers(report))
+    caller = next((name for name in callers if short_name(name) in marked), None)
     return replace(judged, judgment=replace(judgment, blamed_caller=caller))
+
+
+def _callers(report: TaskReport) -> list[ResolvedProbe]:
+    watchers = [] if report.experiment is None else report.experiment.watchers
+    return [probe for probe in watchers if probe.watch_role == "caller"]

@@ -32,7 +32,7 @@ def with_words(cell: MatrixCell, grounds: Grounds | None) -> MatrixCell:
     if grounds is None:
         return cell
     if cell.restart_effect is RestartEffect.WORK_RETURNED:  # The task's own words only suspect it.
-        return replace(cell, explanation=f"the work of {cell.blamed_service} stopped, and did not resume by itself")
+        return replace(cell, explanation=f"{cell.blamed_service} did not resume its work")
     left_out_steps = (reason for reason in grounds.explanation.reasons if isinstance(reason, ErrorsDoNotApply))
     return replace(
         cell,

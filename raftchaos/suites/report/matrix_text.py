@@ -228,7 +228,7 @@ def _advise_on_repair(cell: MatrixCell) -> str | None:
     service = cell.blamed_service
     if not cell.is_service_broken:
         return None
-    if cell.restart_effect is RestartEffect.STILL_HARMED:
+    if cell.restart_effect is not None:
         return f"Check {service} and its callers {'if nobody has since' if cell.is_carried_over else 'now'}."
     place = f" on {format_names(cell.nodes)}" if cell.nodes and cell.blamed_caller is None else ""
     return f"Restart {service}{place} {'if nobody has since' if cell.is_carried_over else 'now'}."
@@ -257,7 +257,7 @@ def _advice_for_suite_file(cell: MatrixCell) -> str | None:
         case CellFinding.RECOVERED_LATE if cell.advice is None:
             acceptance = "If this time is acceptable, list the cell under `accepted` in the suite's file."
             return f"{fixes.recover_sooner()} {acceptance}"
-        case CellFinding.UNHEALTHY_BEFORE if cell.advice is None and cell.is_service_broken:
+        case CellFinding.UNHEALTHY_BEFORE if cell.advice is None and cell.restart_effect is None:
             return f"Repair or restart {cell.blamed_service}. If it is healthy, correct the URLs in the suite's file."
         case CellFinding.SLOW_BEFORE:
             return "Repeat the cell when the service is less busy."
@@ -283,8 +283,8 @@ def _advice(cell: MatrixCell) -> str | None:  # noqa: C901 - one flat case for e
             return " ".join(filter(None, (_advise_on_repair(cell), _advise_on_lasting_fix(cell))))
         case CellFinding.WORK_NOT_SEEN:
             return _advise_on_suspicion(cell)
-        case CellFinding.UNHEALTHY_BEFORE | CellFinding.MAY_HAVE_STOPPED if not cell.is_service_broken:
-            return "Repeat the experiment."
+        case CellFinding.UNHEALTHY_BEFORE | CellFinding.MAY_HAVE_STOPPED if cell.restart_effect is not None:
+            return _advise_on_repair(cell) or "Repeat the experiment."
         case CellFinding.STUCK_UNDER_FAULT:
             return fix or fixes.leave_old_connections(dependency)
         case CellFinding.RESTARTED:

@@ -123,8 +123,9 @@ def _restart_order(
         suspects = {instance.service for instance in damage}
         is_down = cell.finding is CellFinding.DEPENDENCY_STAYED_DOWN  # That explains any missing work.
         order = [service for service in order if short_name(service) in suspects and not is_down]
-    elif order and short_name(order[0]) in ladder.with_own_damage(damage) and not may_restart(run, entry, order[0]):
-        order = order[:1]  # The others are probably healthy.
+    likeliest = next((service for service in order if service in (cell.position.service, *entry.watched_callers)), None)
+    if likeliest and short_name(likeliest) in ladder.with_own_damage(damage) and not may_restart(run, entry, likeliest):
+        order = [likeliest]  # The others are probably healthy.
     tried = {stored.damage.service for stored in marks if stored.was_restarted}
     return tuple(service for service in order if short_name(service) not in tried)
 

@@ -21,6 +21,7 @@ from raftchaos.experiments.statuses import TaskStatus, exit_code
 from raftchaos.suites.judging.compact import encode_judgment
 from raftchaos.suites.judging.history import amend_result
 from raftchaos.suites.judging.judged_cell import JudgedCell, decode_cell, encode_cell
+from raftchaos.suites.runs.restarts import marks_in
 from raftchaos.suites.runs.start import stored_cell
 
 
@@ -37,6 +38,11 @@ def restart_outcome(state: ClusterState, run: SuiteRun) -> RestartOutcome | None
     is_suspicion = entry.result.broken_service is None
     effect = _effect(summary, is_suspicion=is_suspicion)
     result = _amended_result(entry.result, service, effect)
+    if is_suspicion:  # The work of another suspect may have returned meanwhile.
+        marked = {stored.damage.service for stored in marks_in(state, entry.environment)}
+        result = replace(
+            result, restart_order=tuple(each for each in result.restart_order if short_name(each) in marked)
+        )
     if is_suspicion and not effect.are_users_well:
         is_left_broken = (entry.environment, short_name(service)) in state.broken_services
         if effect is RestartEffect.STILL_HARMED or is_left_broken:  # The restart itself has done harm.

@@ -13,6 +13,7 @@ from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.node.observation.report_collector import FanoutResult, merge_report
 from raftchaos.probes.results.service_activity import ServiceActivity
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe, SourcePolicy
+from raftchaos.suites.judging.blame import with_broken_caller
 from raftchaos.suites.judging.judge import judge_cell
 from raftchaos.suites.judging.judged_cell import JudgedCell
 from raftchaos.suites.runs.restarts import restart_after
@@ -106,7 +107,8 @@ class WatchedSystem(SuiteCluster):
 
     async def _judge(self, position: CellPosition, summary: FinishedTask) -> JudgedCell:
         record = TaskRecord("n1", "", (), (), self._records[summary.id])
-        return judge_cell(position, summary, merge_report("n1", record, FanoutResult({}, {}), summary, self.now_ms))
+        report = merge_report("n1", record, FanoutResult({}, {}), summary, self.now_ms)
+        return with_broken_caller(judge_cell(position, summary, report), report, self.state)
 
     async def _resolve(self, experiment: ResolvedOrchestration) -> ResolvedOrchestration:
         if errors := self.lookup_errors[experiment.name]:

@@ -126,6 +126,13 @@ def withdraw_dismissals(transaction: Transaction, since_ms: int) -> None:
             transaction.dismissals.drop(dismissal.key)
 
 
+def forget_broken_by(transaction: Transaction, task: str) -> None:
+    """Forget the services that a task has left broken, because a restart has ended the harm."""
+    for known in list(transaction.broken_services.values()):
+        if known.task == task:
+            transaction.broken_services.drop(known.service_key)
+
+
 def note_health(transaction: Transaction, task: Task, health: ServiceHealth) -> None:
     """Update the broken services at the end of a task, after `note_damage`."""
     environment = task.orchestration.environment

@@ -176,6 +176,8 @@ def _note_restart(
     if outcome.cell is not None:
         cells.amend_cell(transaction, outcome.cell)
     effect = outcome.effect
+    if effect.are_users_well:
+        damage.forget_broken_by(transaction, outcome.result.task)
     if effect in (RestartEffect.CURED, RestartEffect.WORK_RETURNED):
         damage.withdraw_dismissals(transaction, outcome.result.ended_ms)
     amended = replace(entry, result=outcome.result)

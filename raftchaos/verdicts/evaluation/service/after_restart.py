@@ -150,6 +150,8 @@ class RestartSeries(ServiceSeries):
         }
         harms = {defect: subject for defect, subject in remaining.items() if not isinstance(defect, StoppedWork)}
         if not self._was_restarted(all_seconds):
+            if marks.is_replaced(seconds, mark.since_ms):
+                return _Check(ServiceCause.WELL_AFTER_RESTART)
             damage = replace(mark.damage, defects=tuple(remaining)) if remaining else None
             is_only_work = len(defects) == sum(isinstance(defect, StoppedWork) for defect in defects)
             if mark.damage.certainty is Certainty.PROVEN and (harms or (remaining and is_only_work)):

@@ -112,6 +112,18 @@ def chain_suite(*, consents: tuple[str, ...] = ("pool", "shop", "front")) -> Res
     return suite_of(outage, *(watching(name, consents=allowed(name)) for name in CALLER_CELLS))
 
 
+def test_a_restart_that_brings_back_no_work_dismisses_none_if_another_service_was_broken() -> None:
+    cluster = chain(Service(WORKER, IDLE, WORKER))
+    cluster.system["pool"].after_fault = IDLE
+    cluster.begin(chain_suite())
+    cluster.advance_until(lambda: "restart-shop" in cluster.started)
+    assert cluster.state.dismissals
+    view = cluster.wait()
+    assert effects(view) == [("pool", RestartEffect.WORK_NOT_BACK), ("shop", RestartEffect.WORK_RETURNED)]
+    assert (view.cells[0].status, view.cells[0].blamed_caller) == (CellStatus.FAILED, "shop")
+    assert (cluster.started.count(POOL_OUTAGE), cluster.state.dismissals) == (1, {})
+
+
 def harm_users_until_restart(cluster: WatchedSystem, service: str | None) -> None:
     def is_cured() -> bool:
         return service is not None and cluster.system[service].started_ms > 0
