@@ -146,7 +146,7 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
         case ServiceCause.FAULT_NOT_MET:
             return f"{finding.total} requests succeeded, such as {subject}, but none was seen to call the dependency"
         case ServiceCause.ANSWERS_UNREADABLE:
-            return "the service's responses are encrypted or in an unknown protocol, so errors and hangs would not show"
+            return "the service's responses are encrypted or otherwise unreadable, so errors and hangs would not show"
         case ServiceCause.TOO_FEW_REQUESTS:
             return f"there were too few requests for {subject} to show whether it works"
         case ServiceCause.WORK_NOT_SEEN:

@@ -254,8 +254,12 @@ def choose_baseline(
         return None
     baseline = learn_baseline(own_seconds, expectations)
     objection = object_to_baseline(baseline)
-    if objection and objection.cause is ServiceCause.STILL_OBSERVING and len(own_seconds) < len(all_seconds):
-        baseline = learn_baseline(all_seconds, expectations)
+    is_incomplete = objection is not None and objection.cause is ServiceCause.STILL_OBSERVING
+    # The first fault does not wait for a watcher, whose own records may thus be too few to show its rarer work.
+    if len(own_seconds) < len(all_seconds) and (is_incomplete or baseline.is_of_watcher):
+        longer = learn_baseline(all_seconds, expectations)
+        if is_incomplete or not _differs_from_earlier_task(all_seconds, longer, expectations):
+            baseline = longer
     return baseline._replace(losses=content.find_losses(seconds, faults, baseline.routes, expectations))
 
 

@@ -5,16 +5,16 @@ from collections.abc import Iterable, Sequence
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.damage import Certainty, Defect, Dismissal, StoppedWork, StoredDamage
-from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS, LinkRole
 from raftchaos.verdicts.evaluation.service.judge import Judgment
 from raftchaos.verdicts.evaluation.service.records import Second
+from raftchaos.verdicts.evaluation.service.recovery import PROOFS_OF_NO_RECOVERY
 
 
 def certainty_of(judgment: Judgment) -> Certainty:
     """Return how much the damage in a judgment says about its instance."""
     stopped = [defect for defect in judgment.damage if isinstance(defect, StoppedWork)]
-    is_suspicion = judgment.objection is not None and judgment.objection.cause is ServiceCause.WORK_NOT_SEEN
+    is_suspicion = judgment.objection is not None and judgment.objection.cause not in PROOFS_OF_NO_RECOVERY
     if not is_suspicion or len(stopped) < len(judgment.damage):
         return Certainty.PROVEN
     requests = [kind for kind in stopped if kind.role is LinkRole.CLIENTS and not kind.is_sent]

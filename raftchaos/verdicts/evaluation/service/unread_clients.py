@@ -17,6 +17,8 @@ from raftchaos.verdicts.evaluation.service.records import CheckEvidence, Evidenc
 
 _MIN_BUSY_SHARE: Final = 0.25
 """A port that answers in fewer seconds may only serve a scraper of metrics, or the probes of a supervisor."""
+_MAX_PEER_CALL_SHARE: Final = 0.1
+"""The share of a cluster's own exchanges, such as gossip, that may overlap with a call to the dependency by chance."""
 _MIN_HANGING_CLIENTS: Final = 3
 """One client that seems to wait may have sent something that needs no reply."""
 
@@ -33,7 +35,16 @@ def find_ports(seconds: Sequence[Second], baseline: Baseline) -> set[int]:
         has_own_work = work.has_work_apart_from(rare_ports, baseline.seconds, baseline.work)
         if not (baseline.work.has_steady_work and has_own_work):
             ports |= rare_ports
+    elif baseline.calling_routes:
+        ports = {port for port in ports if not _is_port_of_peers(port, baseline.seconds)}
     return ports - answers.find_http_ports(seconds)
+
+
+def _is_port_of_peers(port: int, baseline: Sequence[Second]) -> bool:
+    """Return whether a service also calls a port on which it answers, and those answers seldom need the dependency."""
+    turns = [turn for second in baseline if (turn := second.link(LinkRole.CLIENTS, port).turns)]
+    is_independent = sum(turn.with_calls for turn in turns) < _MAX_PEER_CALL_SHARE * sum(turn.ended for turn in turns)
+    return is_independent and count_messages(baseline, LinkRole.SERVER, [port]) > 0
 
 
 def count_messages(seconds: Sequence[Second], role: LinkRole, ports: Iterable[int] = (0,)) -> int:

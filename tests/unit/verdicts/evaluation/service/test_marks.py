@@ -22,6 +22,7 @@ OTHER_CALLS = StoppedWork(LinkRole.DEPENDENCY, 0, True, 30, 32)
         (ServiceCause.WORK_NOT_SEEN, (REQUESTS, SAME_CALLS), Certainty.STARVED),
         (ServiceCause.WORK_NOT_SEEN, (REQUESTS, SAME_CALLS, OTHER_CALLS), Certainty.SUSPECTED),
         (ServiceCause.WORK_NOT_SEEN, (OTHER_CALLS, MissingProcesses(2)), Certainty.PROVEN),
+        (ServiceCause.TOO_FEW_REQUESTS, (OTHER_CALLS,), Certainty.SUSPECTED),
         (ServiceCause.NOT_RECONNECTED, (OTHER_CALLS,), Certainty.PROVEN),
     ],
 )

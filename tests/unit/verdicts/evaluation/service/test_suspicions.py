@@ -18,8 +18,10 @@ from tests.unit.verdicts.evaluation.service.test_judge import (
     FAILOVER,
     OLD,
     PINGS,
+    SHOP_WITH_JOBS,
     STORE,
     Sample,
+    from_earlier_task,
     judge,
     records,
     switch,
@@ -65,6 +67,13 @@ def test_an_unharmed_caller_needs_no_calls_without_requests(expectations: dict, 
 def test_a_caller_is_suspected_only_if_it_may_have_met_the_fault(during, is_suspected: bool) -> None:
     batch_ends = Sample(activity(link(), DATABASE), during, CONNECTED, expectations=CALLER)
     assert bool(judge(batch_ends).damage) == is_suspected
+
+
+@pytest.mark.parametrize(("before", "is_suspected"), [(SHOP_WITH_JOBS, True), (SHOP, False)], ids=["runs", "has ended"])
+def test_a_short_baseline_of_a_caller_forgets_no_rare_work(before, is_suspected: bool) -> None:
+    seconds = records((lambda age: from_earlier_task(SHOP_WITH_JOBS(age)), 50), (before, 10), (SHOP, 103))
+    judgment = judge_service(seconds, [FaultPeriod("down", 60_000, 63_000)], Expectations("shop", "redis", **CALLER))
+    assert bool(judgment.damage) == is_suspected
 
 
 def test_a_caller_that_runs_only_at_times_holds_up_no_fault() -> None:

@@ -118,3 +118,20 @@ def test_hidden_statuses_need_a_witness(during: int, after: int, expectations: d
 )
 def test_only_work_outside_of_requests_may_be_jobs(service, has_jobs: bool) -> None:
     assert judge(Sample(service, RECONNECTING, service)).finding.has_unchecked_work == has_jobs
+
+
+@pytest.mark.parametrize(
+    ("called_port", "with_calls", "needs_witness"),
+    [
+        pytest.param(7946, 0, False, id="its peers"),
+        pytest.param(7946, 2, True, id="they need the dependency"),
+        pytest.param(5432, 0, True, id="it calls no such port"),
+    ],
+)
+def test_gossip_beside_readable_requests_needs_no_witness(
+    called_port: int, with_calls: int, needs_witness: bool
+) -> None:
+    turns = page("a call to port 7946", with_calls=with_calls)
+    incoming = link((90,), (90,), role=LinkRole.CLIENTS, port=7946, turns=turns)
+    member = activity(page(), CALLS, incoming, link((90,), (90,), role=LinkRole.SERVER, port=called_port))
+    assert (judge(Sample(member, member, member)).without_witness is not None) == needs_witness
