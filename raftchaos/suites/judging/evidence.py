@@ -14,7 +14,6 @@ from raftchaos.experiments.cells import (
     FaultKind,
 )
 from raftchaos.experiments.reasons.redirect import RedirectErrorsIgnored
-from raftchaos.experiments.reasons.service import ServiceResult
 from raftchaos.experiments.resolved import AssertionKind
 from raftchaos.probes.catalog import probe_traits
 from raftchaos.probes.catalog.base import EvidenceSource
@@ -96,11 +95,10 @@ def has_unchecked_work(position: CellPosition, report: TaskReport, outcome: Cell
     claims_no_work = outcome in (CellOutcome.NOT_RECOVERED, CellOutcome.UNKNOWN, CellOutcome.NOT_APPLICABLE)
     if observed is None or claims_no_work or audit_results(report):
         return False
-    if position.dependency is None:
-        # Without a watched dependency, the calls of requests look like those of jobs. If a service with requests also
-        # has jobs, the cells of its dependencies say so.
-        return outcome is CellOutcome.RESUMED and observed.requests is None
-    return observed.has_unchecked_work or observed.result is ServiceResult.RESUMED
+    # Without a watched dependency, the calls of requests look like those of jobs. If a service with requests also has
+    # jobs, the cells of its dependencies say so.
+    is_worker = outcome is CellOutcome.RESUMED and observed.requests is None
+    return observed.has_unchecked_work and (position.dependency is not None or is_worker)
 
 
 def measure_figures(summary: FinishedTask, report: TaskReport, harm: UserHarm) -> CellFigures | None:

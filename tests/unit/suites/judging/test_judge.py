@@ -223,6 +223,11 @@ def test_an_instance_whose_pages_decide_its_cell_is_not_said_to_have_jobs() -> N
     assert shown_cell(DOWN, recovered(Verdict.PASSED, UNAVAILABLE, RESUMED)).has_unchecked_work
 
 
+def test_a_proxy_under_tls_is_not_said_to_have_jobs() -> None:
+    report = recovered(Verdict.PASSED, None, observation(ServiceResult.RESUMED, ServiceCause.WORK_RESUMED))
+    assert not any(shown_cell(position, report).has_unchecked_work for position in (CUT_OFF, DOWN))
+
+
 def test_an_instance_that_serves_requests_is_not_said_to_have_jobs() -> None:
     report = recovered(Verdict.PASSED, None, replace(RESUMED, requests=RequestCounts(total=40)))
     assert not shown_cell(CUT_OFF, report).has_unchecked_work
