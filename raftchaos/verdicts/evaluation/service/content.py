@@ -58,7 +58,7 @@ class Loss(NamedTuple):
         """Return the loss without the responses after a time."""
         return self._replace(bodies=[body for body in self.bodies if body.at_ms <= end_ms])
 
-    def count(self, after_ms: int = 0) -> tuple[int, int]:
+    def count_after(self, after_ms: int = 0) -> tuple[int, int]:
         """Return the number of shrunken responses after a time, and the number of all."""
         return _count_shrunken([body for body in self.bodies if body.at_ms > after_ms], self.max_class)
 
@@ -141,7 +141,7 @@ def _count_shrunken(bodies: Sequence[Body], max_class: int) -> tuple[int, int]:
 
 def find_harm(losses: Sequence[Loss]) -> Evidence | None:
     """Return the loss with the most shrunken responses, or None if there is none."""
-    harms = (Evidence(ServiceCause.CONTENT_LOST, loss.name, *loss.count()) for loss in losses)
+    harms = (Evidence(ServiceCause.CONTENT_LOST, loss.name, *loss.count_after()) for loss in losses)
     return max(harms, key=lambda evidence: evidence.count, default=None)
 
 
@@ -208,11 +208,11 @@ def _find_end(loss: Loss, since_ms: int, now_ms: int, needed_streak: int) -> int
 
 def _judge_remainder(loss: Loss, after_ms: int) -> Recovery:
     """Judge the later half of the time to recover. The earlier half may hold the tail of the outage itself."""
-    shrunken, total = loss.count(after_ms)
+    shrunken, total = loss.count_after(after_ms)
     if not shrunken:
         return Recovery()
     small_bodies = [body for body in loss.bodies if body.size_class <= loss.max_class]
-    _, streak = loss.count(small_bodies[-1].at_ms)
+    _, streak = loss.count_after(small_bodies[-1].at_ms)
     if (1 - shrunken / total) ** streak < _UNLIKELY:
         return Recovery()  # It has ended just in time.
     earlier_classes = [body.size_class for body in small_bodies if body.at_ms <= after_ms]

@@ -7,12 +7,12 @@ from msgspec.structs import replace
 from raftchaos.cluster.state.damage import Certainty, Defect, Dismissal, StoppedWork, StoredDamage
 from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS, LinkRole
 from raftchaos.verdicts.evaluation.service.judge import Judgment
-from raftchaos.verdicts.evaluation.service.records import Second
+from raftchaos.verdicts.evaluation.service.records import RECENT_MS, Second, between
 from raftchaos.verdicts.evaluation.service.recovery import PROOFS_OF_NO_RECOVERY
 
 
-def certainty_of(judgment: Judgment) -> Certainty:
-    """Return how much the damage in a judgment says about its instance."""
+def certainty_of(judgment: Judgment, seconds: Sequence[Second]) -> Certainty:
+    """Return how much the damage in a judgment says about the instance with these records."""
     stopped = [defect for defect in judgment.damage if isinstance(defect, StoppedWork)]
     is_suspicion = judgment.objection is not None and judgment.objection.cause not in PROOFS_OF_NO_RECOVERY
     if not is_suspicion or len(stopped) < len(judgment.damage):
@@ -21,7 +21,15 @@ def certainty_of(judgment: Judgment) -> Certainty:
     calls = [kind for kind in stopped if kind.role is not LinkRole.CLIENTS and kind.is_sent]
     # A pool or a proxy passes on messages of the sizes that it gets.
     only_passes_on = all(any(_have_common_size(call, request) for request in requests) for call in calls)
-    return Certainty.STARVED if requests and only_passes_on else Certainty.SUSPECTED
+    # Either end may have silenced a whole link, as a scheduler does that no longer gives its workers any jobs.
+    is_shown_to_serve = bool(calls) or all(_is_in_use(request.port, seconds) for request in requests)
+    return Certainty.STARVED if requests and only_passes_on and is_shown_to_serve else Certainty.SUSPECTED
+
+
+def _is_in_use(port: int, seconds: Sequence[Second]) -> bool:
+    """Return whether a port has answered in most of the latest seconds."""
+    links = [second.link(LinkRole.CLIENTS, port) for second in between(seconds, seconds[-1].end_ms - RECENT_MS)]
+    return 2 * sum(any(counts.is_sent for counts in link.messages) for link in links) > len(links)
 
 
 def _have_common_size(first: StoppedWork, second: StoppedWork) -> bool:

@@ -256,7 +256,7 @@ class ServiceSeries(ProbeSeries):
                 *self._damage_key(node, name),
                 self._short_dependency,
                 judgment.damage[:MAX_DEFECTS],
-                marks.certainty_of(judgment),
+                marks.certainty_of(judgment, self._instances[node, name].seconds),
             )
             for (node, name), judgment in zip(self._instances, self.judgments(), strict=False)
             if judgment.damage

@@ -13,6 +13,7 @@ from tests.support.service_records import activity, link
 REQUESTS = StoppedWork(LinkRole.CLIENTS, 6432, False, 20, 22)
 SAME_CALLS = StoppedWork(LinkRole.DEPENDENCY, 0, True, 21, 23)
 OTHER_CALLS = StoppedWork(LinkRole.DEPENDENCY, 0, True, 30, 32)
+SERVING = [Second(1000, activity(link((90,), (40,), role=LinkRole.CLIENTS, port=6432)))]
 
 
 @pytest.mark.parametrize(
@@ -30,7 +31,13 @@ def test_missing_traffic_points_to_a_service_unless_it_only_passes_that_on(
     cause: ServiceCause, damage: tuple[Defect, ...], expected: Certainty
 ) -> None:
     finding = ServiceFinding("pool", ServiceResult.UNKNOWN, cause)
-    assert certainty_of(Judgment(finding, finding, damage=damage)) is expected
+    assert certainty_of(Judgment(finding, finding, damage=damage), SERVING) is expected
+
+
+def test_a_service_is_suspected_if_the_port_of_its_workers_has_fallen_silent() -> None:
+    finding = ServiceFinding("scheduler", ServiceResult.UNKNOWN, ServiceCause.WORK_NOT_SEEN)
+    silent = [Second(1000, activity(link(role=LinkRole.CLIENTS, port=6432)))]
+    assert certainty_of(Judgment(finding, finding, damage=(REQUESTS,)), silent) is Certainty.SUSPECTED
 
 
 def test_a_dismissal_also_holds_in_the_cells_of_other_dependencies() -> None:
