@@ -92,7 +92,8 @@ def prompt_ca_file(origin: str) -> Path | None:
     """Prompt for the file with the CA of a server. Return None if the user enters none."""
     _echo_stderr(sanitize(f"This machine does not trust the certificate of {origin}. Which PEM file has its CA?"))
     _echo_stderr("The peers need it at the same path. Press Enter if they trust the certificate anyway.")
-    return _prompt("   file", lambda text: parse_ca_file(text) if text else "", "") or None
+    path = _prompt("   file", lambda text: str(parse_ca_file(text)) if text else "", "")
+    return Path(path) if path else None
 
 
 def prompt_consent(consent: Consent, names: Sequence[str]) -> bool:

@@ -105,7 +105,7 @@ def with_watcher_nodes(
         counts: The result of `count_instances` on each node that has answered.
     """
     choices = [_choice_of(probe, experiment, nodes) for probe in experiment.tested_probes]
-    tested_nodes = {node for choice in choices if choice.count >= len(choice.candidates) for node in choice.candidates}
+    tested_nodes = {node for choice in choices if choice.size >= len(choice.candidates) for node in choice.candidates}
     candidates: dict[str, dict[str, int]] = {}
     for index, watcher in enumerate(experiment.watchers):
         candidates[watcher.name] = {}
@@ -145,13 +145,13 @@ def _share_instances(candidates: Mapping[str, Mapping[str, int]]) -> dict[str, l
 
 
 class _Choice(NamedTuple):
-    """The nodes of a tested probe: `count` of the `candidates`, which are chosen when the task is admitted."""
+    """The nodes of a tested probe: `size` of the `candidates`, which are chosen when the task is admitted."""
 
     candidates: frozenset[str]
-    count: int
+    size: int
 
     def may_take_all(self, names: Sequence[str]) -> bool:
-        return len(names) <= self.count and self.candidates.issuperset(names)
+        return len(names) <= self.size and self.candidates.issuperset(names)
 
 
 def _choice_of(probe: ResolvedProbe, experiment: ResolvedOrchestration, nodes: Mapping[str, Node]) -> _Choice:
