@@ -76,6 +76,11 @@ def _advice_for_outcome(report: TaskReport) -> list[Advice]:
         return [*map(Advice, _advice_for_failure(report)), rerun]
     if task.status in (TaskStatus.CANCELLED, TaskStatus.HALTED):
         return [Advice("The experiment was stopped before it could prove anything. Run it again.")]
+    return _advice_for_inconclusive(report, rerun)
+
+
+def _advice_for_inconclusive(report: TaskReport, rerun: Advice) -> list[Advice]:
+    task = report.task
     observed = task.service.observed if task.service else None
     if observed and observed.advice and any(observed.probe in reason.probes for reason in task.reasons[:1]):
         return [Advice(observed.advice), rerun]
