@@ -221,6 +221,8 @@ async def test_a_bucket_counts_the_arrivals_at_each_proxy(world: ProxyProcessDri
         await until(has_enough)
         return arrivals
 
+    # A second may have ended before the process got its proxy.
+    await until(lambda: any("web" in TrafficBucket.decode(data).arrivals for data in world.process.take_buckets()))
     for _ in range(5):
         await world.get()
     per_second = [counts for counts in await wait_for_arrivals(5) if counts is not None]
