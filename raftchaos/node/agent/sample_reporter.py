@@ -545,10 +545,13 @@ def _activity_bytes_of(task_sample: TaskSample) -> int:
 def _load_assignment(task: Task, index: int, sender_count: int) -> Assignment:
     """Return one sender's share of a load, with its write audit."""
     load = task.orchestration.load[index]
+    parameters = load.parameters
     audit = None
-    if load.parameters.audit is not None:
+    if parameters.audit is not None:
+        # Only the leader asks what an audit allows. A restart allows more, and must still follow the jobs that wait.
+        parameters = replace(parameters, audit=replace(parameters.audit, allow=None))
         audit = WriteAuditRequest(
-            load.parameters,
+            parameters,
             sender_count,
             task.status is TaskStatus.RECOVERING,
             read_timeout_seconds(task.orchestration),
@@ -558,7 +561,7 @@ def _load_assignment(task: Task, index: int, sender_count: int) -> Assignment:
         )
     rate = load.parameters.requests_per_second / sender_count
     # The nodes are left out, because the load process starts a load anew if it changes in any way.
-    return Assignment(task, index, ResolvedLoad(load.name, replace(load.parameters, requests_per_second=rate)), audit)
+    return Assignment(task, index, ResolvedLoad(load.name, replace(parameters, requests_per_second=rate)), audit)
 
 
 def _response_baselines(checks: Iterable[Check[ProbeSample] | Check[LoadSecond]]) -> BaselinesByKey:

@@ -22,7 +22,7 @@ def certainty_of(judgment: Judgment, seconds: Sequence[Second]) -> Certainty:
     # A pool or a proxy passes on messages of the sizes that it gets.
     only_passes_on = all(any(_have_common_size(call, request) for request in requests) for call in calls)
     # Either end may have silenced a whole link, as a scheduler does that no longer gives its workers any jobs.
-    is_shown_to_serve = bool(calls) or all(_is_in_use(request.port, seconds) for request in requests)
+    is_shown_to_serve = all(_is_in_use(request.port, seconds) for request in requests)
     return Certainty.STARVED if requests and only_passes_on and is_shown_to_serve else Certainty.SUSPECTED
 
 

@@ -16,10 +16,11 @@ from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import ReasonCategory
 from raftchaos.measurements.traffic_bucket import LOAD, TrafficBucket
 from raftchaos.node.agent.checks import MAX_LINGER_MS
-from raftchaos.node.agent.sample_reporter import SampleReporter
+from raftchaos.node.agent.sample_reporter import SampleReporter, _load_assignment
 from raftchaos.probes.results.response_shapes import ResponseShape
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedLoad, ResolvedProbe
+from raftchaos.probes.spec.write_audit import Defect, WriteAuditSpec
 from raftchaos.verdicts.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.verdicts.evaluation.samples import ProbeSample, ProbeSource, SampleAck, SampleBatch
 from tests.support.core.state_machine_driver import orchestration, step
@@ -360,3 +361,16 @@ def test_the_checks_of_other_experiments_end_with_them(cluster: CheckedCluster) 
     cluster.accept("single", cell(FIRST))
     cluster.finish("single")
     assert not cluster.keys
+
+
+def test_an_audit_stays_the_same_load_whatever_a_task_allows(cluster: CheckedCluster) -> None:
+    cluster.run_first_cell()
+    task_id = cluster.begin_next_cell()
+    task = cluster.state.tasks[task_id]
+
+    def load_that_allows(defects: list[Defect] | None) -> object:
+        audit = WriteAuditSpec(read="http://shop/{record}", allow=defects)
+        load = replace(ORDERS, parameters=replace(ORDERS.parameters, audit=audit))
+        return _load_assignment(replace(task, orchestration=cell(FIRST, load=(load,))), 0, 1).definition
+
+    assert load_that_allows(["lost"]) == load_that_allows(None)

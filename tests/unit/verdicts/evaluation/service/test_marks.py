@@ -37,7 +37,7 @@ def test_missing_traffic_points_to_a_service_unless_it_only_passes_that_on(
 def test_a_service_is_suspected_if_the_port_of_its_workers_has_fallen_silent() -> None:
     finding = ServiceFinding("scheduler", ServiceResult.UNKNOWN, ServiceCause.WORK_NOT_SEEN)
     silent = [Second(1000, activity(link(role=LinkRole.CLIENTS, port=6432)))]
-    assert certainty_of(Judgment(finding, finding, damage=(REQUESTS,)), silent) is Certainty.SUSPECTED
+    assert certainty_of(Judgment(finding, finding, damage=(REQUESTS, SAME_CALLS)), silent) is Certainty.SUSPECTED
 
 
 def test_a_dismissal_also_holds_in_the_cells_of_other_dependencies() -> None:
