@@ -81,6 +81,7 @@ from raftchaos.verdicts.evaluation.retry_analysis import FaultPeriod
 from raftchaos.verdicts.evaluation.samples import ClientTrafficSource, TaskSample
 from raftchaos.verdicts.evaluation.service.checks import gather_check_evidence
 from raftchaos.verdicts.evaluation.service.findings import find_service_failure, with_service_finding
+from raftchaos.verdicts.evaluation.service.series import share_leader
 from raftchaos.verdicts.evaluation.task_monitor import (
     SAMPLE_DELIVERY_SECONDS,
     TaskMonitor,
@@ -241,6 +242,7 @@ class SteadyStateEvaluator(Evaluator):
                 monitor.phase_and_start = ProbePhase.AFTER, switch.completed_ms
                 if not task.baseline_since_ms:  # The service is compared with the time before the redirects.
                     monitor.first_fault_ms = min(run.granted_ms or MAX_INT64 for run in redirects)
+            share_leader(monitor.service_series.values())
             checks = gather_check_evidence(monitor.probe_series, monitor.assertions.last_job_done_ms())
             for series in monitor.service_series.values():
                 series.set_runs(task, [*runs, *redirects])

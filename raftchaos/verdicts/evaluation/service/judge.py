@@ -16,7 +16,7 @@ reaches the same judgment.
 """
 
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from typing import Final, NamedTuple
 
 from msgspec import structs
@@ -110,8 +110,19 @@ class Judgment(NamedTuple):
     """Whether requests could be read, other than health checks."""
 
 
-def judge_service(  # noqa: C901 - one flat branch for each kind of finding, in the order of their precedence
-    seconds: Sequence[Second], faults: Sequence[FaultPeriod], expectations: Expectations
+@dataclass(slots=True)
+class BaselineMemo:
+    """The latest baseline of an instance, and what it was learned from. Learning it is a third of a judgment."""
+
+    key: object = None
+    baseline: Baseline | None = None
+
+
+def judge_service(
+    seconds: Sequence[Second],
+    faults: Sequence[FaultPeriod],
+    expectations: Expectations,
+    memo: BaselineMemo | None = None,
 ) -> Judgment:
     """Return what has happened to an instance of a service so far.
 
@@ -119,8 +130,9 @@ def judge_service(  # noqa: C901 - one flat branch for each kind of finding, in 
         seconds: The instance's records in order. Some may be missing.
         faults: The periods of the faults that have begun, in order.
         expectations: What the experiment asks of the service.
+        memo: The baseline of an earlier call for the same instance. It only saves time.
     """
-    baseline = choose_baseline(seconds, faults, expectations)
+    baseline = choose_baseline(seconds, faults, expectations, memo)
     if baseline is None:
         finding = _finding(
             Evidence(ServiceCause.NOT_OBSERVED if faults else ServiceCause.STILL_OBSERVING), expectations
@@ -239,7 +251,10 @@ def _finding(
 
 
 def choose_baseline(
-    seconds: Sequence[Second], faults: Sequence[FaultPeriod], expectations: Expectations
+    seconds: Sequence[Second],
+    faults: Sequence[FaultPeriod],
+    expectations: Expectations,
+    memo: BaselineMemo | None = None,
 ) -> Baseline | None:
     """Return the task's own baseline or, until that is complete, that of the task before it with the new records.
 
@@ -249,9 +264,18 @@ def choose_baseline(
     # is a fault, the baseline is what it would be if one began now.
     first_fault_ms = faults[0].onset_ms if faults else max((second.end_ms for second in seconds[-1:]), default=0)
     all_seconds = between(seconds, 0, first_fault_ms - SECOND_MS // 2)
-    own_seconds = [second for second in all_seconds if not second.activity.is_from_earlier_task]
-    if not own_seconds:
+    if all(second.activity.is_from_earlier_task for second in all_seconds):
         return None
+    memo = memo or BaselineMemo()
+    key = all_seconds[0].end_ms, all_seconds[-1].end_ms, expectations.lasting_part()
+    if memo.baseline is None or memo.key != key:
+        memo.key = key
+        memo.baseline = _learn_best_baseline(all_seconds, expectations)
+    return memo.baseline._replace(losses=content.find_losses(seconds, faults, memo.baseline.routes, expectations))
+
+
+def _learn_best_baseline(all_seconds: Sequence[Second], expectations: Expectations) -> Baseline:
+    own_seconds = [second for second in all_seconds if not second.activity.is_from_earlier_task]
     baseline = learn_baseline(own_seconds, expectations)
     objection = object_to_baseline(baseline)
     is_incomplete = objection is not None and objection.cause is ServiceCause.STILL_OBSERVING
@@ -260,7 +284,7 @@ def choose_baseline(
         longer = learn_baseline(all_seconds, expectations)
         if is_incomplete or not _differs_from_earlier_task(all_seconds, longer, expectations):
             baseline = longer
-    return baseline._replace(losses=content.find_losses(seconds, faults, baseline.routes, expectations))
+    return baseline
 
 
 def _judge_baseline(seconds: Sequence[Second], baseline: Baseline, expectations: Expectations) -> Judgment:

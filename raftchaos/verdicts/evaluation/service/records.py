@@ -146,6 +146,10 @@ class Expectations(NamedTuple):
     read_back_prefixes: tuple[str, ...] = ()
     """The beginnings of the routes from which audits read their records back, such as `GET /jobs/`."""
 
+    def lasting_part(self) -> Expectations:
+        """Return the expectations without the results of the checks that change with each second."""
+        return self._replace(checks=self.checks._replace(last_job_done_ms=0), check_bodies={})
+
 
 @dataclass(frozen=True, slots=True)
 class Evidence:

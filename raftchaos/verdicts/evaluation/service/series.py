@@ -43,7 +43,7 @@ from raftchaos.verdicts.evaluation.probe_series import ProbeSeries
 from raftchaos.verdicts.evaluation.recovery import until_recovered_limit_ms
 from raftchaos.verdicts.evaluation.samples import ProbeSample
 from raftchaos.verdicts.evaluation.service import marks
-from raftchaos.verdicts.evaluation.service.judge import Judgment, judge_service
+from raftchaos.verdicts.evaluation.service.judge import BaselineMemo, Judgment, judge_service
 from raftchaos.verdicts.evaluation.service.records import (
     Body,
     CheckEvidence,
@@ -62,6 +62,9 @@ _MAX_SECONDS: Final = 3600
 """The most records of one instance. Beyond that, the oldest after the baseline are dropped."""
 _SECONDS_PER_JUDGMENT: Final = 300
 """The work of a judgment grows with the records, so it waits for one more new record per this many old ones."""
+_JUDGMENTS_PER_SECOND: Final = 8
+_MAX_SKIPPED_SECONDS: Final = 3
+"""An older judgment would miss a relapse within the time for which a recovery is confirmed."""
 _REPORT_TIMEOUT_SECONDS: Final = limits.NODE_FAILURE_TIMEOUT + 15
 """How long a node may send nothing. Its observer has to start and to find the service."""
 _USUAL_ACTIVATION_MS: Final = 1000
@@ -85,6 +88,7 @@ class _Instance:
     """The number of records that `judgment` does not cover."""
     inputs: tuple[Sequence[FaultPeriod], Expectations] | None = None
     judgment: Judgment | None = None
+    memo: BaselineMemo = field(default_factory=BaselineMemo)
 
 
 class ServiceSeries(ProbeSeries):
@@ -102,6 +106,8 @@ class ServiceSeries(ProbeSeries):
         self._task: Task | None = None
         self._runs: Sequence[Run] = ()
         self.checks = CheckEvidence()
+        self.skipped_seconds = 0
+        """How many further records a judgment waits for, since the leader has many instances to judge."""
         self.earlier_damage: Mapping[DamageKey, StoredDamage] = {}
         """What earlier tasks had left broken when the first fault began, in any service."""
         self.dismissals: Mapping[DismissalKey, Dismissal] = {}
@@ -240,14 +246,20 @@ class ServiceSeries(ProbeSeries):
         """Return the current judgment of each instance. There is at least one."""
         judgments = []
         for (node, name), instance in self._instances.items():
-            inputs = self._inputs(node, name)
-            is_due = instance.new_seconds > len(instance.seconds) // _SECONDS_PER_JUDGMENT
+            faults, expectations = self._inputs(node, name)
+            inputs = faults, expectations.lasting_part()
+            is_due = instance.new_seconds > len(instance.seconds) // _SECONDS_PER_JUDGMENT + self.skipped_seconds
             if instance.judgment is None or is_due or inputs != instance.inputs:
-                instance.judgment = judge_service(instance.seconds, *inputs)
+                instance.judgment = judge_service(instance.seconds, faults, expectations, instance.memo)
                 instance.inputs = inputs
                 instance.new_seconds = 0
             judgments.append(instance.judgment)
         return judgments or [judge_service((), (), Expectations(self.probe.name, self.probe.watched_dependency))]
+
+    @property
+    def instance_count(self) -> int:
+        """The number of instances that have records."""
+        return len(self._instances)
 
     def damage(self) -> list[Damage]:
         """Return what each instance still lacks, once its time to recover is over."""
@@ -331,6 +343,13 @@ class ServiceSeries(ProbeSeries):
             }
             periods = [_as_met_by_watcher(period, restarting_steps) for period in periods]
         return periods, expectations
+
+
+def share_leader(all_series: Collection[ServiceSeries]) -> None:
+    """Let the instances of a task be judged less often the more there are. A judgment takes tens of milliseconds."""
+    instance_count = sum(series.instance_count for series in all_series)
+    for series in all_series:
+        series.skipped_seconds = min(instance_count // _JUDGMENTS_PER_SECOND, _MAX_SKIPPED_SECONDS)
 
 
 def _as_met_by_watcher(period: FaultPeriod, restarting_steps: Collection[str]) -> FaultPeriod:

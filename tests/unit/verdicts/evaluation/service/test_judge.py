@@ -25,7 +25,7 @@ from raftchaos.experiments.reasons.service import (
 from raftchaos.experiments.reasons.service import ServiceCause as Cause
 from raftchaos.probes.results.service_activity import LinkRole, ProcessEvent, ServiceActivity
 from raftchaos.verdicts.evaluation.service.findings import with_later_exits
-from raftchaos.verdicts.evaluation.service.judge import Judgment, judge_service
+from raftchaos.verdicts.evaluation.service.judge import BaselineMemo, Judgment, judge_service
 from raftchaos.verdicts.evaluation.service.records import (
     CheckEvidence,
     Expectations,
@@ -966,6 +966,17 @@ def test_a_real_run_gets_its_true_cause(path: Path) -> None:
     recording = msgspec.json.decode(path.read_bytes(), type=Recording)
     judgment = judge_service(recording.seconds, recording.faults, Expectations(**recording.expectations))
     assert judgment.finding.cause is recording.cause
+
+
+@pytest.mark.parametrize("path", sorted(RECORDINGS.glob("*.json")), ids=lambda path: path.stem)
+def test_a_kept_baseline_changes_no_judgment(path: Path) -> None:
+    recording = msgspec.json.decode(path.read_bytes(), type=Recording)
+    expectations = Expectations(**recording.expectations)
+    memo = BaselineMemo()
+    for count in range(1, len(recording.seconds), 17):
+        seconds = recording.seconds[:count]
+        faults = [fault for fault in recording.faults if fault.start_ms <= seconds[-1].end_ms]
+        assert judge_service(seconds, faults, expectations, memo) == judge_service(seconds, faults, expectations)
 
 
 @pytest.mark.parametrize(
