@@ -118,7 +118,7 @@ class BaselineMemo:
     baseline: Baseline | None = None
 
 
-def judge_service(
+def judge_service(  # noqa: C901 - one flat case for each finding
     seconds: Sequence[Second],
     faults: Sequence[FaultPeriod],
     expectations: Expectations,
