@@ -36,9 +36,9 @@ def is_suspicion_cleared(
     stopped = [defect for defect in work_part.damage if isinstance(defect, StoppedWork)]
     if ports := {defect.port for defect in stopped if defect.role is LinkRole.CLIENTS and not defect.is_sent}:
         # A check says nothing about the clients of a second port, such as the workers of a scheduler.
-        is_checked = ports <= expectations.checks.ports or (
-            ports == unread_clients.find_ports(seconds, baseline) and len(ports) == 1 and not baseline.calling_routes
-        )
+        is_only_port = len(ports) == 1 and ports == unread_clients.find_ports(seconds, baseline)
+        serves_others = answers.serves_requests(baseline.routes, baseline.seconds)
+        is_checked = ports <= expectations.checks.ports or (is_only_port and not serves_others)
         exposed = between(seconds, fault.onset_ms)
         return is_checked and unread_clients.has_check_as_witness(ports, exposed, expectations.checks)
     # A cache in front of a service may have kept its fallback, so missing requests excuse only an unharmed watcher.

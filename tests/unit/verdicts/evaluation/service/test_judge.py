@@ -556,6 +556,13 @@ def test_a_check_clears_a_front_one_of_whose_clients_has_left(expectations, caus
     assert judge(Sample(with_batch, RECONNECTING, TLS_SERVER, expectations=expectations)).finding.cause is cause
 
 
+def test_a_check_of_the_pages_does_not_clear_a_scheduler_whose_workers_get_no_jobs() -> None:
+    pages = activity(*CACHED.routes, CALLS)
+    with_workers = activity(*CACHED.routes, CALLS, link((900,), (300,), role=LinkRole.CLIENTS, port=9989))
+    checked = {"checks": CheckEvidence(frozenset({443}), has_met_fault=True)}
+    assert judge(Sample(with_workers, RECONNECTING, pages, expectations=checked)).damage
+
+
 CALLER = {"watcher": WatchedService("shop", is_caller=True)}
 
 
