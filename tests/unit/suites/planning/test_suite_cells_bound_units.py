@@ -67,7 +67,7 @@ def test_another_service_goes_down_only_if_the_suite_may_restart_it(
 
     entry = SuiteEntry("shop-db-slow", cell=CellDefinition("shop", "db", "slow"))
     run = SuiteRun("run", "weekly", 0, suite_with(**spec), (entry,))
-    (repair,) = restart_after(ClusterState(seen_services=seen), run, entry).steps
+    (repair,) = restart_after(ClusterState(seen_services=seen), run, entry, "shop").steps
     assert repair.also_restarted == ({"mailer"} if is_allowed and restarted == "shop" else set())
 
 
