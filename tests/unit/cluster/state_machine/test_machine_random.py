@@ -36,6 +36,7 @@ from raftchaos.cluster.state.suite_runs import (
     EntryHistory,
     EntryResult,
     KeptResult,
+    RestartOutcome,
     SuiteEntry,
     SuiteRunOptions,
 )
@@ -47,6 +48,7 @@ from raftchaos.common.identity.callers import Caller
 from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import pack, to_plain
 from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.cells import RestartEffect
 from raftchaos.experiments.probe_summaries import CountsDuringFaults
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import SteadyStateReason
@@ -430,6 +432,7 @@ _SUITES = st.fixed_dictionaries(
 )
 _SUITE_SCHEDULES = st.fixed_dictionaries({"name": _TEXT, "timing": st.just({}), "nextDueMs": st.integers(0, 3)})
 _STOP_REASONS = st.sampled_from([str(reason) for reason in StopReason])
+_ENTRY_RESULTS = st.fixed_dictionaries({"task": _TEXT, "endedMs": st.just(1), "exitCode": st.integers(0, 6)})
 _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     ResolvedSuite: _SUITES,
     SavedSuite: st.fixed_dictionaries({"suite": _SUITES, "schedule": st.none() | _SUITE_SCHEDULES}),
@@ -438,7 +441,9 @@ _BY_TYPE: dict[Any, st.SearchStrategy[Any]] = {
     tuple[EntryHistory, ...]: st.lists(st.just({}), max_size=2),
     Comparison | None: st.none() | st.just({}),
     tuple[KeptResult, ...]: st.lists(st.tuples(st.just("test"), st.booleans(), st.booleans()), max_size=2),
-    EntryResult: st.fixed_dictionaries({"task": _TEXT, "endedMs": st.just(1), "exitCode": st.integers(0, 6)}),
+    EntryResult: _ENTRY_RESULTS,
+    RestartOutcome | None: st.none()
+    | st.fixed_dictionaries({"effect": st.sampled_from(RestartEffect), "result": _ENTRY_RESULTS, "cell": st.none()}),
     SuiteEntry | None: st.none() | st.fixed_dictionaries({"experiment": _TEXT, "attempts": st.integers(0, 3)}),
     tuple[SeenService, ...]: st.lists(
         st.fixed_dictionaries({"name": _TEXT, "kind": st.just("unit"), "nodes": st.just([]), "seenDay": st.just(1)})
