@@ -14,6 +14,7 @@ def command(service: str, peers: str, output: str) -> None:
     """Declare that SERVICE, which an experiment has left broken, works again.
 
     That ends its alert and its line in `raftchaos status`, and runs no experiment.
+    Traffic that a restart did not bring back is expected of it again.
 
     \b
     Example:

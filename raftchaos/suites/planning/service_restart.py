@@ -142,7 +142,12 @@ def _without_demands(load: ResolvedLoad) -> ResolvedLoad:
 def _after_restart(probe: ResolvedProbe, tested_nodes: tuple[str, ...]) -> ResolvedProbe:
     # A service that has died could not be looked up.
     placement = SourcePolicy.TARGETS if probe.watches_tested_service and tested_nodes else probe.source_nodes
-    return replace(probe, during=(ProbePhase.AFTER,), source_nodes=_pinned(placement, tested_nodes))
+    return replace(
+        probe,
+        during=(ProbePhase.AFTER,),
+        source_nodes=_pinned(placement, tested_nodes),
+        derives_timeout=False,  # A broken service may answer much sooner than a healthy one.
+    )
 
 
 def _pinned(placement: SourcePolicy | TargetRule, tested_nodes: tuple[str, ...]) -> SourcePolicy | TargetRule:

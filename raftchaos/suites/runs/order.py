@@ -18,6 +18,8 @@ from raftchaos.experiments.statuses import TaskStatus
 
 QUIET_BEFORE_REPETITION_MS: Final = 10_000
 """The time for which the faults of a finished task count as a confounder of the next one."""
+_SUSPICION_TEST_MS: Final = 60_000
+"""The time that a restart needs to show whether missing work returns."""
 
 
 class CallGraph:
@@ -43,6 +45,9 @@ def next_attempt(run: SuiteRun, now_ms: int) -> Attempt | None:
     gone = gone_experiments(run)
     for entry in run.entries:
         if service := _next_restart(run, entry, gone):
+            # A restart that is cut short may still cure harm. Of a suspicion, it would only destroy the evidence.
+            if entry.broken_service is None and run.is_out_of_time(now_ms + _SUSPICION_TEST_MS):
+                return None
             return Attempt(entry.experiment, entry.attempts, is_restart=True, service=service)
     pending = pending_entries(run)
     if run.stops_ms is not None:

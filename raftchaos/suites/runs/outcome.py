@@ -10,11 +10,12 @@ from raftchaos.cluster.state.unconfirmed import left_behind
 from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.errors import Halted, Refused, RevertFailed
 from raftchaos.common.verdict import EXIT_CODES, Verdict
-from raftchaos.experiments.cells import CellStatus, MatrixCell
+from raftchaos.experiments.cells import CellStatus, MatrixCell, RestartEffect
 from raftchaos.experiments.suites import StopReason, SuiteCounts, SuiteOutcome, counts_in_trend
 from raftchaos.suites.runs.entries import with_all_entries
 from raftchaos.suites.runs.matrix import count_cells, run_cells
 from raftchaos.suites.runs.order import gone_experiments, pending_entries
+from raftchaos.suites.runs.restarts import marks_in
 from raftchaos.suites.runs.start import stored_cell
 
 _PASSED: Final = EXIT_CODES[Verdict.PASSED]
@@ -55,7 +56,23 @@ def _exit_code(state: ClusterState, run: SuiteRun, cells: Sequence[MatrixCell]) 
     has_tested = any(_has_new_result(entry, cells_by_name.get(entry.experiment)) for entry in run.entries)
     if not has_tested or _may_have_gaps(run) or gone_experiments(run):  # A kept failure may be accepted.
         codes.append(_INCOMPLETE)
+    if any(_has_left_damage(state, entry) for entry in run.entries):
+        codes.append(_INCOMPLETE)
     return max(codes, key=_EXIT_CODES_BY_SEVERITY.index)
+
+
+def _has_left_damage(state: ClusterState, entry: SuiteEntry) -> bool:
+    """Return whether an entry's task, or a restart after it, has left a service broken or under suspicion.
+
+    An acceptance excuses the failure of a cell, but neither of these.
+    """
+    if entry.result is None or entry.cell is None or not entry.attempts:
+        return False
+    if entry.broken_service is not None or (entry.restart and entry.restart.effect is RestartEffect.UNKNOWN):
+        return True
+    services = set(map(short_name, (entry.cell.service, *entry.watched_callers)))
+    marks = (stored for stored in marks_in(state, entry.environment) if stored.since_ms >= entry.result.ended_ms)
+    return any(stored.damage.service in services for stored in marks)
 
 
 def _has_new_result(entry: SuiteEntry, cell: MatrixCell | None) -> bool:

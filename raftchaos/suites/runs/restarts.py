@@ -32,6 +32,8 @@ def restart_after(state: ClusterState, run: SuiteRun, entry: SuiteEntry, service
         for cell in cells.values()
         if cell.definition and cell.definition.service == service and cell.environment == entry.environment
     ]
+    if is_caller:  # The consent covers only the nodes and the limits of the experiments that have it.
+        own_cells = [cell for cell in own_cells if cell.may_restart_service]
     # The experiment that restarts a dependency does not show how the service itself is reached. Its other cells do.
     own_cells.sort(key=lambda cell: cell.definition is not None and cell.definition.fault == FaultKind.RESTART)
     own = resolve_cell(run.suite, own_cells[0])

@@ -6,6 +6,7 @@ from typing import Final
 
 from raftchaos.cluster.state.cells import CellKey, CellResult, StoredCell, cell_key
 from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.cluster.state.damage import short_name
 from raftchaos.cluster.state.suite_runs import (
     WINDOW_MARGIN_MS,
     EntryHistory,
@@ -138,7 +139,9 @@ def kept_results(state: ClusterState, run: SuiteRun, resumed: SuiteRun, now_ms: 
     calls = CallGraph(run.entries)
     tested_ms = _last_tested_ms(state)
     breakers = {
-        source.experiment: source.broken_service for _, source in pairs if _is_still_broken(run, source, tested_ms)
+        source.experiment: source.broken_service
+        for _, source in pairs
+        if _is_still_broken(state, run, source, tested_ms)
     }
     blocked_services = {name for broken in set(breakers.values()) if broken for name in calls.affected_by(broken)}
     # A chain of resumed runs must not keep a result for ever.
@@ -175,15 +178,30 @@ def _last_tested_ms(state: ClusterState) -> dict[_ServiceKey, int]:
     return tested_ms
 
 
-def _is_still_broken(run: SuiteRun, source: SuiteEntry, tested_ms: Mapping[_ServiceKey, int]) -> bool:
+def _is_still_broken(
+    state: ClusterState, run: SuiteRun, source: SuiteEntry, tested_ms: Mapping[_ServiceKey, int]
+) -> bool:
     """Return whether the service that an entry of the resumed run has left broken must still be spared."""
     if source.cell is None or source.result is None or source.broken_service in (None, *run.options.repaired):
         return False
     cell = cell_of_entry(source)
-    if cell is not None and cell.judgment.finding is CellFinding.UNHEALTHY_BEFORE:
+    finding = None if cell is None else cell.judgment.finding
+    if finding is CellFinding.UNHEALTHY_BEFORE:
         return False  # The experiment is repeated, and would notice that again.
+    if finding is CellFinding.STAYED_BROKEN and not _counts_as_broken(state, source):
+        return False  # The user has declared it repaired, or another task has seen it well.
     # If an experiment has passed or failed on the same service since, the user had repaired it by then.
     return tested_ms.get((source.environment, source.cell.service), 0) <= source.result.ended_ms
+
+
+def _counts_as_broken(state: ClusterState, entry: SuiteEntry) -> bool:
+    """Return whether the cluster still has a record of the service that an entry has left broken."""
+    assert entry.result is not None
+    name = short_name(entry.broken_service or "")
+    return any(
+        known.task == entry.result.task or (known.name == name and known.environment in ("", entry.environment))
+        for known in state.broken_services.values()
+    )
 
 
 def key_of(entry: SuiteEntry) -> CellKey | None:

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.cluster.secrets import conceal_command
 from raftchaos.cluster.state.evaluation import Evaluation
+from raftchaos.cluster.state.problems import ServiceHealth
 from raftchaos.cluster.state.suite_runs import Comparison, SuiteEntry, SuiteRun, SuiteRunOptions
 from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.cluster.state_machine import commands as c
@@ -224,7 +225,11 @@ class SuiteCluster(StateMachineDriver):
                     explanation=result.explanation,
                     evaluation=result.evaluation,
                 )
-                planned[index] = replace(command, summary=summary)
+                health = command.health
+                cell = self.state.tasks[command.id].orchestration.cell
+                if cell is not None and result.finding is CellFinding.STAYED_BROKEN:
+                    health = ServiceHealth(broken=(cell.service,))
+                planned[index] = replace(command, summary=summary, health=health)
         return planned
 
     def record_cells(self) -> None:

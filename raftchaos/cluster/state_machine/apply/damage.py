@@ -44,15 +44,19 @@ def forget_repaired(transaction: Transaction, experiment: ResolvedOrchestration)
         is_elsewhere = node is not None and node.environment not in ("", experiment.environment)
         if stored.damage.service in services and not is_elsewhere:
             transaction.damage.drop(stored.key)
+    for dismissal in list(transaction.dismissals.values()):
+        if dismissal.service in services and dismissal.environment == experiment.environment:
+            transaction.dismissals.drop(dismissal.key)
     _end_adopted(transaction)
 
 
 def declare_repaired(transaction: Transaction, command: commands.DeclareRepaired) -> CommandResult:
-    """Forget that a service is broken, and its damage."""
+    """Forget that a service is broken, and its damage. The traffic that was dismissed is expected of it again."""
     service = short_name(command.service)
     broken_keys = [key for key, broken in transaction.broken_services.items() if broken.name == service]
     damage_keys = [key for key, stored in transaction.damage.items() if stored.damage.service == service]
-    if not broken_keys and not damage_keys:
+    dismissal_keys = [key for key, dismissal in transaction.dismissals.items() if dismissal.service == service]
+    if not (broken_keys or damage_keys or dismissal_keys):
         return results.refuse(
             results.NOT_FOUND,
             f"no service {results.quoted(command.service)} is known to be broken",
@@ -62,13 +66,16 @@ def declare_repaired(transaction: Transaction, command: commands.DeclareRepaired
         transaction.broken_services.drop(broken_key)
     for damage_key in damage_keys:
         transaction.damage.drop(damage_key)
+    for dismissal_key in dismissal_keys:
+        transaction.dismissals.drop(dismissal_key)
     return results.ok()
 
 
 def note_damage(transaction: Transaction, task: Task, new_damage: Iterable[Damage], *, has_recovered: bool) -> None:
     """Store what a task has left broken. A task that got past its baseline has seen the earlier damage repaired.
 
-    A restart has no baseline, so it reports again whatever it has not seen repaired.
+    A restart has no baseline. It reports again whatever it has not seen repaired, but that list is complete only if it
+    has watched the system recover.
 
     Args:
         has_recovered: Whether the users were well at the end. Otherwise, their harm may explain any missing traffic.
@@ -80,9 +87,10 @@ def note_damage(transaction: Transaction, task: Task, new_damage: Iterable[Damag
         for node in probe_nodes(probe, task, transaction.base.nodes)
     }
     restarted = _restarted_for_damage(transaction, task)
+    ends_marks = has_recovered or _service_to_restart(transaction, task) is None
     for stored in list(transaction.damage.values()):
         place = stored.damage.node, stored.damage.service
-        if stored.since_ms <= task.started_ms and place in watched:
+        if ends_marks and stored.since_ms <= task.started_ms and place in watched:
             transaction.damage.drop(stored.key)
         elif stored.damage.service in restarted and stored.damage.node in task.targets:
             transaction.damage.put(stored.key, replace(stored, was_restarted=True))
@@ -102,11 +110,16 @@ def note_damage(transaction: Transaction, task: Task, new_damage: Iterable[Damag
         total_bytes -= len(pack(oldest))
 
 
+def _service_to_restart(transaction: Transaction, task: Task) -> str | None:
+    """Return the service of a task that is a suite run's restart, and None for any other task."""
+    attempts = (run.current for run in transaction.base.suite_runs.values() if run.current_task == task.id)
+    return next((attempt.service for attempt in attempts if attempt is not None), None)
+
+
 def _restarted_for_damage(transaction: Transaction, task: Task) -> set[str]:
     """Return the service that a task has restarted, if the task is a suite run's restart and has begun."""
-    attempts = (run.current for run in transaction.base.suite_runs.values() if run.current_task == task.id)
-    services = {attempt.service for attempt in attempts if attempt is not None and task.may_have_injected}
-    return {short_name(service) for service in services if service is not None}
+    service = _service_to_restart(transaction, task)
+    return {short_name(service)} if service is not None and task.may_have_injected else set()
 
 
 def _dismiss(transaction: Transaction, environment: str, damage: Damage) -> None:
@@ -119,10 +132,10 @@ def _dismiss(transaction: Transaction, environment: str, damage: Damage) -> None
         table.drop(min(table, key=lambda key: (table[key].since_ms, key)))
 
 
-def withdraw_dismissals(transaction: Transaction, since_ms: int) -> None:
+def withdraw_dismissals(transaction: Transaction, environment: str, since_ms: int) -> None:
     """Expect the traffic again that was dismissed since a time, because another service has turned out to be broken."""
     for dismissal in list(transaction.dismissals.values()):
-        if dismissal.since_ms > since_ms:
+        if dismissal.environment == environment and dismissal.since_ms > since_ms:
             transaction.dismissals.drop(dismissal.key)
 
 

@@ -179,7 +179,7 @@ def _note_restart(
     if effect.are_users_well:
         damage.forget_broken_by(transaction, outcome.result.task)
     if effect in (RestartEffect.CURED, RestartEffect.WORK_RETURNED):
-        damage.withdraw_dismissals(transaction, outcome.result.ended_ms)
+        damage.withdraw_dismissals(transaction, entry.environment, outcome.result.ended_ms)
     amended = replace(entry, result=outcome.result)
     return _with_restart(amended, attempt, task=task, has_succeeded=effect.are_users_well, effect=effect)
 

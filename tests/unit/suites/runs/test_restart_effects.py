@@ -1,19 +1,27 @@
 """Tests of the restarts that test a suspicion or find the broken caller, from the services' traffic to the matrix."""
 
+import random
+from typing import Any
+
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.client.messages.suites import SuiteRunView
+from raftchaos.cluster.state.suite_runs import WINDOW_MARGIN_MS
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine import snapshot
+from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.errors import Refused
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import CellFinding, CellOutcome, CellStatus, RestartEffect
-from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.experiments.suites import ResolvedSuite, StopReason
+from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.suites.judging.standing import standing_cell
 from raftchaos.suites.problems import find_problems
 from raftchaos.suites.report.matrix_text import remark_on
 from raftchaos.suites.runs.standing import alerting_cells
-from tests.support.core.suite_cluster import RUN, suite_of
+from raftchaos.verdicts.evaluation.evaluator import SteadyStateEvaluator
+from tests.support.core.suite_cluster import RUN, save, suite_of
 from tests.support.core.watched_system import Service, WatchedSystem, watching
 from tests.support.service_records import FAILING_SHOP, SHOP, WORKER, activity, link
 
@@ -205,3 +213,113 @@ def test_a_stop_during_the_restart_leaves_the_suspicion_open() -> None:
     view = cluster.wait()
     assert (effects(view), view.cells[0].status) == ([("shop", RestartEffect.UNKNOWN)], CellStatus.COULD_NOT_TELL)
     assert (broken(cluster), cluster.state.dismissals) == ([], {})
+
+
+HALT = c.Halt("halt", "an incident", "n1")
+
+
+def test_a_restart_that_has_seen_nothing_ends_no_mark() -> None:
+    cluster = chain(Service(WORKER, IDLE, WORKER))
+    cluster.system["pool"].after_fault = IDLE
+    cluster.begin(chain_suite())
+    cluster.advance_until(lambda: cluster.system["pool"].started_ms)
+    cluster.services = SteadyStateEvaluator()  # A new leader does not have the samples yet.
+    cluster.must(HALT)
+    view = cluster.wait()
+    assert (effects(view), cluster.state.dismissals) == ([("pool", RestartEffect.UNKNOWN)], {})
+    assert "shop" in {stored.damage.service for stored in cluster.state.damage.values()}
+
+
+@pytest.mark.parametrize("seconds_left", [5, 20])
+def test_a_suspicion_gets_no_restart_that_the_window_would_cut_short(seconds_left: int) -> None:
+    trial = stopping_worker()
+    start_ms = trial.now_ms
+    trial.begin(with_consent(OUTAGE))
+    trial.advance_until(lambda: restarts_of(trial))
+    window_seconds = (trial.now_ms - start_ms + WINDOW_MARGIN_MS) / 1000 + seconds_left
+    cluster = stopping_worker()
+    view = cluster.complete(replace(with_consent(OUTAGE, SLOW), window_seconds=window_seconds))
+    assert (cluster.started, view.exit_code, view.stop_reason) == ([OUTAGE], 4, StopReason.OUT_OF_TIME)
+    assert cluster.state.damage
+
+
+def test_the_end_of_the_window_ends_the_search_for_the_broken_caller() -> None:
+    cluster = chain(Service(WORKER))
+    harm_users_until_restart(cluster, "front")
+    cluster.begin(replace(chain_suite(), window_seconds=3600))
+    cluster.advance_until(lambda: cluster.system["pool"].started_ms)
+    cluster.advance(5)
+    window_seconds = (cluster.now_ms - cluster.state.suite_runs[RUN].submitted_ms + WINDOW_MARGIN_MS) / 1000
+    save(cluster, replace(chain_suite(), window_seconds=window_seconds))
+    view = cluster.wait()
+    assert (effects(view), view.exit_code) == ([("pool", RestartEffect.UNKNOWN)], 1)
+    assert broken(cluster) == ["pool"]
+
+
+@pytest.mark.parametrize("is_repaired", [False, True])
+def test_a_resumed_run_restarts_a_service_only_while_it_counts_as_broken(is_repaired: bool) -> None:
+    cluster = WatchedSystem(shop=Service(SHOP, FAILING_SHOP, SHOP))
+    cluster.complete(suite_of(watching(OUTAGE), watching(SLOW)))
+    if is_repaired:
+        cluster.system["shop"].activity = SHOP
+        cluster.must(c.DeclareRepaired("shop"))
+    cluster.complete(with_consent(OUTAGE, SLOW), "resumed", resume=True)
+    assert cluster.started == ([SLOW] if is_repaired else ["restart-shop", SLOW])
+
+
+def test_the_work_of_a_service_that_is_declared_repaired_is_expected_again() -> None:
+    cluster = stopping_worker(returns=False)
+    cluster.complete(with_consent(OUTAGE))
+    assert cluster.state.dismissals
+    cluster.must(c.DeclareRepaired("shop"))
+    assert cluster.state.dismissals == {}
+
+
+@pytest.mark.parametrize(
+    ("consents", "after_restart"), [((), None), (("restartService",), FAILING_SHOP)], ids=["untested", "harmful"]
+)
+def test_an_accepted_failure_does_not_excuse_a_suspicion(consents: tuple[str, ...], after_restart: Any) -> None:
+    cluster = WatchedSystem(shop=Service(WORKER, IDLE, after_restart))
+    cluster.are_users_well = lambda: not any(run.live for run in cluster.state.runs.values())
+    experiment = watching(OUTAGE, has_check=True, consents=consents, acceptance="known")
+    *watchers, check = experiment.steady_state
+    steps = tuple(replace(step, duration_seconds=10) for step in experiment.steps)
+    experiment = replace(experiment, steps=steps, steady_state=(*watchers, replace(check, during=tuple(ProbePhase))))
+    view = cluster.complete(suite_of(experiment))
+    assert view.cells[0].status is CellStatus.ACCEPTED
+    assert cluster.state.damage or broken(cluster)
+    assert view.exit_code == 4
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_restarts_stay_safe_among_elections_halts_and_stops(seed: int) -> None:
+    choices = random.Random(seed)
+    cluster = chain(Service(WORKER, IDLE, WORKER))
+    if seed % 2:
+        harm_users_until_restart(cluster, choices.choice(["shop", "front", None]))
+    else:
+        cluster.system["pool"].after_fault = IDLE
+    consents = choices.choice([("pool", "shop"), ("pool", "shop", "front")])
+    cluster.begin(chain_suite(consents=consents))
+    cluster.advance_until(lambda: cluster.state.finished_tasks)
+    for _ in range(choices.randrange(4)):
+        cluster.advance(choices.choice([0.5, 1, 3, 10, 25]))
+        cluster.elect()
+    started_before_end = list(cluster.started)
+    cluster.must(choices.choice([HALT, c.CancelSuiteRun(RUN), c.CancelSuiteRun(RUN, keeps_task=True)]))
+    cluster.advance(0.5)
+    cluster.elect()
+    view = cluster.wait()
+
+    restarts = restarts_of(cluster)
+    assert cluster.started == started_before_end
+    assert sorted(restarts) == sorted(set(restarts) & set(consents))
+    assert [service for service, _ in effects(view)] == restarts
+    assert view.exit_code != 0
+    if cluster.system["shop"].activity is IDLE:
+        assert "shop" in {stored.damage.service for stored in cluster.state.damage.values()}
+    assert view.cells[0].blamed_caller in (None, "shop") or cluster.system["front"].started_ms
+    follower = ReplicatedState()
+    for entry in cluster.log:
+        follower.apply(entry)
+    assert follower.snapshot() == cluster.machine.snapshot()
