@@ -23,6 +23,10 @@ _CaFile = Annotated[
 _JobRate = Annotated[
     Annotated[float, Meta(ge=0.05, le=100)] | None, "Number of jobs that an audit queues each second; default 1."
 ]
+_SettleSeconds = Annotated[
+    Annotated[float, Meta(ge=0, le=limits.MAX_STEP_DURATION)] | None,
+    "The longest time that a job of an audit usually takes; default 15. Each cell waits this long after its faults.",
+]
 _MISSING_RECORD: Final = InvalidValue(
     f"a url or a body with {RECORD_PLACEHOLDER}, which stands for the name of the job"
 )
@@ -60,11 +64,12 @@ class SuiteCheck(SpecModel):
         "URL or path that shows the finished jobs. The url or the body then has {record}, the name of the job.",
     ] = None
     jobs_per_second: _JobRate = None
+    settle_seconds: _SettleSeconds = None
 
     def validate(self) -> Violation | None:
         names_job = RECORD_PLACEHOLDER in f"{self.url} {self.body} {self.form} {self.sequence}"
         if self.read is None:
-            if names_job or self.jobs_per_second is not None:
+            if names_job or self.jobs_per_second is not None or self.settle_seconds is not None:
                 return FieldConflict("`read`, the address at which an audit finds its finished jobs")
             return None
         if not self.keep_alive or self.type != "http" or self.message is not None or self.service is not None:
@@ -82,6 +87,7 @@ class ServiceAudit(SpecModel):
     read: Annotated[_ReadAddress, "URL or path that shows the finished jobs."]
     ca_file: _CaFile = None
     jobs_per_second: _JobRate = None
+    settle_seconds: _SettleSeconds = None
 
     def validate(self) -> Violation | None:
         return None if RECORD_PLACEHOLDER in f"{self.url} {self.body}" else _MISSING_RECORD

@@ -37,6 +37,7 @@ def audit_load(audit: Json, application_spec: Json | None) -> Json:
     headers = {**(shared.get("headers") or {}), **(audit.get("headers") or {})}
     fields = {key: shared[key] for key in _SESSION_FIELDS if shared.get(key) is not None}
     fields |= {key: audit[key] for key in _REQUEST_FIELDS if audit.get(key) is not None}
+    settling = {} if audit.get("settleSeconds") is None else {"settleSeconds": audit["settleSeconds"]}
     return {
         "name": AUDIT_NAME,
         "method": audit.get("method") or "GET",
@@ -44,5 +45,5 @@ def audit_load(audit: Json, application_spec: Json | None) -> Json:
         **({"headers": headers} if headers else {}),
         **fields,
         "requestsPerSecond": audit.get("jobsPerSecond") or _JOBS_PER_SECOND,
-        "audit": {"read": read},
+        "audit": {"read": read, **settling},
     }

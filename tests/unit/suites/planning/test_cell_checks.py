@@ -64,6 +64,12 @@ def test_all_cells_get_the_same_url_and_the_same_audit() -> None:
         assert cell.load == first.load
 
 
+def test_an_audit_may_say_that_its_jobs_are_slow() -> None:
+    slow = {"settleSeconds": 90}
+    loads = cells_of({"shop": {"audit": AUDIT | slow}}, checks=[BUILDS | slow])["shop-pool-slow"].load
+    assert [load.parameters.audit and load.parameters.audit.settle_seconds for load in loads] == [90, 90]
+
+
 def test_a_check_may_open_a_connection_for_each_request() -> None:
     (probe,) = requests_of(cells_of(checks=[PAGE | {"keepAlive": False}])["pool-db-slow"]).values()
     assert not probe.parameters["keepAlive"]
@@ -118,6 +124,7 @@ def test_the_requests_of_callers_leave_room_for_the_watchers() -> None:
         PAGE | {"headers": {"Authorization": "Bearer hunter2"}},
         PAGE | {"url": "https://ci.example/{record}"},
         PAGE | {"jobsPerSecond": 1},
+        PAGE | {"settleSeconds": 90},
         PAGE | {"verify": False},
         PAGE | {"expect": {"maxLatencyMs": "soon"}},
         PAGE | {"message": "CgE3"},
