@@ -12,7 +12,10 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
+from raftchaos.common.schema.reason import code_of
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.reasons.observations import JobsNotFinishing
+from raftchaos.experiments.reasons.steady_state import NotRecovered, NotRecoveredUnderFault
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.measurements import probe_failures as failures
 from raftchaos.measurements.call_units import CallUnit
@@ -106,7 +109,17 @@ def diagnose(report: TaskReport) -> tuple[Diagnosis, ...]:
     by_request_and_kind: dict[tuple[str, type[Diagnosis]], Diagnosis] = {}
     for diagnosis in all_diagnoses:
         by_request_and_kind.setdefault((diagnosis.request, type(diagnosis)), diagnosis)
-    return tuple(by_request_and_kind.values())[:_MAX_DIAGNOSES]
+    return (*_stopped_jobs(report), *by_request_and_kind.values())[:_MAX_DIAGNOSES]
+
+
+def _stopped_jobs(report: TaskReport) -> Iterator[diagnoses.JobsStopped]:
+    """Yield the audits whose jobs have decided that the service did not recover. Unreadable jobs may be done."""
+    for reason in report.task.reasons:
+        observation = reason.facts.get("observation", {}) if reason.is_of(NotRecovered, NotRecoveredUnderFault) else {}
+        if observation.get("code") == code_of(JobsNotFinishing) and not observation.get("failure"):
+            yield diagnoses.JobsStopped(
+                observation["load"], _faulted_names(report), observation["waiting"], observation["seconds"]
+            )
 
 
 def _failed_clients(report: TaskReport, requirement: BrokenRequirement) -> list[ReportedClient]:

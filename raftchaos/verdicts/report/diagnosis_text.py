@@ -33,6 +33,11 @@ def _text_and_advice(diagnosis: Diagnosis) -> tuple[str, str]:  # noqa: C901 - o
             is_broken = finding.result is ServiceResult.NOT_RECOVERED
             sentences = (as_sentence(finding.text), describe_requests(finding.requests, is_broken=is_broken))
             return " ".join(filter(None, sentences)), finding.advice or ""
+        case diagnoses.JobsStopped(waiting=waiting, seconds=seconds):
+            return (
+                f'No job of "{request}" finished for {seconds} s, with {waiting} waiting.',
+                fixes.resume_work(names or "a dependency"),
+            )
         case diagnoses.NoRecoveryUnderFault(limit_seconds=limit_seconds):
             return (
                 f"{during}, {request} still failed after {limit_seconds:g} s, in which the service had to recover.",

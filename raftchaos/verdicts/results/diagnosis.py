@@ -116,6 +116,15 @@ class ObservedFailure(_BaseDiagnosis, frozen=True, tag="observed_failure"):
     finding: ObservedService
 
 
+class JobsStopped(_BaseDiagnosis, frozen=True, tag="jobs_stopped"):
+    """The jobs of an audit no longer finished. `request` is the name of its load."""
+
+    waiting: int
+    """The number of accepted jobs that had not finished."""
+    seconds: int
+    """For how long none had."""
+
+
 ClientDiagnosis = (
     NoTimeout
     | LatencyAmplified
@@ -130,7 +139,7 @@ ClientDiagnosis = (
     | FaultInFront
 )
 """A diagnosis from the way in which the requests of a probe or a load have failed."""
-Diagnosis = ObservedFailure | ClientDiagnosis
+Diagnosis = ObservedFailure | JobsStopped | ClientDiagnosis
 """Any diagnosis."""
 
 

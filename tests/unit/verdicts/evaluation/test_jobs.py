@@ -24,6 +24,7 @@ from raftchaos.probes.spec.write_audit import WriteAuditSpec
 from raftchaos.suites.judging.judge import judge_cell
 from raftchaos.verdicts.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.verdicts.evaluation.samples import AssertionSource, LoadSource, ProbeSample, ProbeSource, TaskSample
+from raftchaos.verdicts.results.diagnosis import JobsStopped
 from raftchaos.verdicts.task_records.task_history import TaskRecord, TaskWithRuns
 from tests.support.core.state_machine_driver import START_MS, StateMachineDriver, orchestration, step
 from tests.support.service_records import CALLS, activity, page
@@ -167,6 +168,9 @@ def test_the_cell_of_stopped_jobs_has_stayed_broken() -> None:
         CellOutcome.NOT_RECOVERED,
         CellFinding.STAYED_BROKEN,
     )
+    (reported,) = report.diagnoses
+    assert reported.diagnosis == JobsStopped("jobs", ("web",), pytest.approx(110, abs=3), pytest.approx(100, abs=2))
+    assert "restart the consumers" in reported.advice
 
 
 def test_the_next_fault_waits_until_jobs_finish_again() -> None:
