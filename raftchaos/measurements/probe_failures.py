@@ -214,6 +214,10 @@ class MediaTypeChanged(ServiceFailure, frozen=True, tag="mediaTypeChanged"):
     baseline: FailureTexts
 
 
+ChangedForm = RedirectChanged | MediaTypeChanged
+"""The differences from the baseline that a new release may well have on purpose."""
+
+
 class IncompleteBody(ServiceFailure, frozen=True, tag="incompleteBody"):
     """The body lacks something that all bodies had before the first fault."""
 

@@ -17,10 +17,12 @@ from msgspec.structs import replace
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.cluster.state.tasks import Task
+from raftchaos.common import limits
 from raftchaos.common.records.record import MAX_INT64, pack
+from raftchaos.experiments.schedules import is_frozen_at
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.faults.observation.instances import Observation, Watcher
-from raftchaos.measurements.probe_failures import ProbeFailure
+from raftchaos.measurements.probe_failures import ChangedForm, ProbeFailure
 from raftchaos.probes.results.response_shapes import ResponseBaseline
 from raftchaos.probes.results.service_activity import MAX_BASELINE_SECONDS, ServiceActivity
 from raftchaos.probes.results.write_audit import WriteAuditRequest
@@ -51,6 +53,9 @@ class LoadSecond(NamedTuple):
 class _Result(Protocol):
     @property
     def at_ms(self) -> int: ...
+
+    @property
+    def failure(self) -> ProbeFailure | None: ...
 
 
 class Assignment(NamedTuple):
@@ -85,6 +90,7 @@ class Check[R: _Result]:
     """The latest assignment. While the check lingers, it is that of the task which has ended."""
     suite_task: SuiteTask | None
     """None if the check ends with its task."""
+    started_ms: int
     lingers_since_ms: int | None = None
     run_baseline: ResponseBaseline | None = None
     """The shapes of the good HTTP responses before the first fault that the check has met."""
@@ -106,7 +112,8 @@ class Check[R: _Result]:
     def response_baseline(self) -> ResponseBaseline | None:
         """The shapes with which HTTP responses are compared, or None if they are being collected."""
         task = self.task
-        if task is None or task.collects_baselines:
+        is_restart = self.suite_task is not None and self.suite_task.is_restart
+        if task is None or task.collects_baselines or is_restart:  # A restart has seen only the broken service.
             return self.run_baseline
         return self.run_baseline or _recorded_baseline(self.assignment) or ()
 
@@ -160,6 +167,10 @@ class Checks:
         """For each task that has begun, what was known about its suite run then."""
         self._has_foreign_fault = False
         """Whether a fault may be active that is not that of a suite's current cell. No result is kept meanwhile."""
+        self._faultless_since_ms: int | None = None
+        """The time since which no task has been past its baseline, or None if one is."""
+        self._has_seen_deployment = False
+        """Whether a watched instance has got new processes since then."""
 
     @property
     def is_lingering(self) -> bool:
@@ -187,6 +198,11 @@ class Checks:
         self._has_foreign_fault = bool(state.unreverted_runs) or any(task.started_ms for task in foreign_tasks)
         if not state.suite_runs:
             self._baselines.clear()
+        if any(task.started_ms for task in state.tasks.values()):
+            self._faultless_since_ms = None
+            self._has_seen_deployment = False
+        elif self._faultless_since_ms is None:
+            self._faultless_since_ms = now_ms
 
         def of_type(definition_type: type) -> list[Assignment]:
             return [assignment for assignment in assignments if isinstance(assignment.definition, definition_type)]
@@ -224,9 +240,10 @@ class Checks:
                 lingering.append(check)
         for assignment in wanted.values():
             suite_task = self._suite_tasks[assignment.task.id] if _can_be_adopted(assignment) else None
-            adopted = next((check for check in lingering if _is_same_check(check, assignment, suite_task)), None)
+            usable = (check for check in lingering if not _is_used_up(check, now_ms))
+            adopted = next((check for check in usable if _is_same_check(check, assignment, suite_task)), None)
             if adopted is None or suite_task is None:
-                running.append(Check(f"{assignment.task.id}/{assignment.position}", assignment, suite_task))
+                running.append(Check(f"{assignment.task.id}/{assignment.position}", assignment, suite_task, now_ms))
             else:
                 lingering.remove(adopted)
                 _adopt(adopted, assignment, suite_task)
@@ -247,6 +264,10 @@ class Checks:
         """
         if check.suite_task is None:
             return [result]
+        if self._has_seen_deployment and isinstance(result.failure, ChangedForm):
+            check.run_baseline = None
+            check.history.clear()
+            return [] if check.task is None else [result]
         history = check.history.setdefault(instance, deque())
         while history and history[0].at_ms < result.at_ms - _HISTORY_MS:
             history.popleft()
@@ -260,6 +281,8 @@ class Checks:
 
     def add_record(self, check: Check[ProbeSample], record: ServiceActivity, now_ms: int) -> list[ProbeSample]:
         """Do the same for an observer. The first record of an instance also brings its baseline from earlier tasks."""
+        if record.uptime_ms is not None and self._faultless_since_ms is not None:
+            self._has_seen_deployment |= now_ms - record.uptime_ms > self._faultless_since_ms
         is_first = record.instance not in check.introduced
         samples = self.add_result(check, ProbeSample(now_ms, ((0, 0),), service_activity=record), record.instance)
         if not (is_first and samples and _takes_baseline(check)):
@@ -328,7 +351,18 @@ def _may_linger[R: _Result](check: Check[R], state: ClusterState, now_ms: int) -
         return False
     if state.halted or run.stop_reason is not None or run.lacks_lease(now_ms) or run.is_out_of_time(now_ms):
         return False
+    if is_frozen_at(state.freezes.values(), now_ms):
+        return False
     return check.lingers_since_ms is None or 0 <= now_ms - check.lingers_since_ms < MAX_LINGER_MS
+
+
+def _is_used_up[R: _Result](check: Check[R], now_ms: int) -> bool:
+    """Return whether an audit has filled half of its log, so that the rest may not last for another cell."""
+    load = check.assignment.definition
+    if not isinstance(load, ResolvedLoad) or load.parameters.audit is None:
+        return False
+    write_count = load.parameters.requests_per_second * (now_ms - check.started_ms) / 1000
+    return 2 * write_count > limits.MAX_AUDITED_WRITES
 
 
 def _calm_since_ms[R: _Result](check: Check[R], state: ClusterState) -> int:

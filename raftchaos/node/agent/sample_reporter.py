@@ -208,7 +208,7 @@ class SampleReporter:
         self._probe_assignment = ProbeAssignmentCache()
         self._assertion_sampler = AssertionSampler(latest_analysis)
         self._call_timing_sampler = CallTimingSampler(peer.clock)
-        self._last_inputs: tuple[object, ...] = (None,) * 5  # The parts of the state that the last refresh has used.
+        self._last_inputs: tuple[object, ...] = (None,) * 6  # The parts of the state that the last refresh has used.
         self._tasks: dict[str, Task] = {}  # Excludes tasks that await approval, which may take days.
         self._checks = Checks()
         self._assignments: list[Assignment] = []
@@ -421,7 +421,7 @@ class SampleReporter:
     def _refresh(self) -> None:
         """Recompute this node's probes, loads and write audits if a part of the state has changed that they follow."""
         state = self._peer.state
-        inputs = state.tasks, state.nodes, state.suite_runs, state.halts, state.unreverted_runs
+        inputs = state.tasks, state.nodes, state.suite_runs, state.halts, state.freezes, state.unreverted_runs
         if all(new is old for new, old in zip(inputs, self._last_inputs, strict=True)):
             return
         self._last_inputs = inputs

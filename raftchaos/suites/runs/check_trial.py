@@ -54,12 +54,12 @@ def with_trial(state: ClusterState, run: SuiteRun, result: EntryResult) -> Entry
     names = {check_name(number, check) for number, check in enumerate(checks, 1)}
     names |= {prefixed(HANG_LABEL, name) for name in names}
     reasons = summary.explanation.reasons
-    subjects = (getattr(part, field, "") for part in _parts(reasons[:1]) for field in ("probe", "load"))
+    subjects = (getattr(part, field, "") for part in parts_of(reasons[:1]) for field in ("probe", "load"))
     if not any(subject in names for subject in subjects):
         return result
-    if _may_be_earlier_damage(state, run) and not any(isinstance(part, _WRONG_SETTINGS) for part in _parts(reasons)):
+    if _may_be_earlier_damage(state, run) and not any(isinstance(part, _WRONG_SETTINGS) for part in parts_of(reasons)):
         return result
-    may_pass_soon = any(isinstance(part, _MAY_PASS_SOON) for part in _parts(reasons))
+    may_pass_soon = any(isinstance(part, _MAY_PASS_SOON) for part in parts_of(reasons))
     return EntryResult(
         task=result.task,
         ended_ms=result.ended_ms,
@@ -108,11 +108,11 @@ def _may_be_earlier_damage(state: ClusterState, run: SuiteRun) -> bool:
     return not tested.isdisjoint(state.broken_services)
 
 
-def _parts(value: object) -> Iterator[Struct]:
+def parts_of(value: object) -> Iterator[Struct]:
     """Yield the reasons and failures in a value, including the nested ones."""
     if isinstance(value, Struct):
         yield value
-        yield from _parts(astuple(value))
+        yield from parts_of(astuple(value))
     elif isinstance(value, tuple):
         for item in value:
-            yield from _parts(item)
+            yield from parts_of(item)

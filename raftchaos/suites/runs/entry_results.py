@@ -22,9 +22,11 @@ from raftchaos.experiments.cells import CellFinding, CellJudgment
 from raftchaos.experiments.reasons import execution, observations, redirect, steady_state
 from raftchaos.experiments.reasons.service import ServiceCause, Suspect
 from raftchaos.experiments.statuses import TaskStatus, exit_code
+from raftchaos.measurements.probe_failures import ChangedForm
 from raftchaos.suites.judging.judged_cell import cell_of_entry, decode_cell, without_grounds
 from raftchaos.suites.planning.suite_cells import resolve_cell
 from raftchaos.suites.runs import ladder
+from raftchaos.suites.runs.check_trial import parts_of
 from raftchaos.suites.runs.entries import cells_of_suite
 from raftchaos.suites.runs.order import CallGraph, may_restart
 from raftchaos.suites.runs.restarts import marks_in
@@ -138,6 +140,8 @@ def _has_experiment_broken_it(run: SuiteRun, summary: FinishedTask, cell: CellJu
     assert run.suite is not None
     if ("cause", ServiceCause.STILL_BROKEN) in _facts(summary):
         return True
+    if any(isinstance(part, ChangedForm) for part in parts_of(summary.explanation.reasons)):
+        return False  # The responses were as usual after the last fault, so a deployment is the likelier cause.
     others = (entry for entry in run.entries if entry.experiment != cell.experiment)
     if run.suite.plan.checks and any(entry.broken_service for entry in others):
         return False  # All cells share the checks, so the service that is known to be broken explains them.

@@ -89,6 +89,16 @@ def test_a_check_that_is_only_slow_is_tried_twice(
     assert (view.failed_check is None) == (stop_reason is None)
 
 
+@pytest.mark.parametrize(
+    ("failure", "restart_count"), [(NOT_FOUND, 1), (probe_failures.MediaTypeChanged("text/html", ("text/plain",)), 0)]
+)
+def test_a_response_that_has_changed_its_form_since_a_recovery_causes_no_restart(
+    cluster: Cluster, failure: probe_failures.ProbeFailure, restart_count: int
+) -> None:
+    cluster.script[CELLS[1]] = [unhealthy(failure)]
+    assert len(cluster.complete(SUITE).restarts) == restart_count
+
+
 @pytest.mark.parametrize(("cell", "probe"), [(CELLS[1], PAGE), (CELLS[0], "cart")])
 def test_a_failure_after_a_fault_or_of_another_probe_is_the_services(cluster: Cluster, cell: str, probe: str) -> None:
     cluster.script[cell] = [unhealthy(NOT_FOUND, probe)]

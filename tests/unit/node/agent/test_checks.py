@@ -11,11 +11,14 @@ from raftchaos.analytics.health import HealthReading
 from raftchaos.analytics.results.analyst_report import AnalystReport
 from raftchaos.cluster.state.suite_runs import Comparison
 from raftchaos.cluster.state_machine import commands as c
+from raftchaos.common import limits
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.resolved import ResolvedOrchestration
+from raftchaos.experiments.schedules import Freeze
 from raftchaos.experiments.statuses import ReasonCategory
+from raftchaos.measurements.probe_failures import IncompleteBody, MediaTypeChanged, ProbeFailure
 from raftchaos.measurements.traffic_bucket import LOAD, TrafficBucket
-from raftchaos.node.agent.checks import MAX_LINGER_MS
+from raftchaos.node.agent.checks import MAX_LINGER_MS, Checks
 from raftchaos.node.agent.sample_reporter import SampleReporter, _load_assignment
 from raftchaos.probes.results.response_shapes import ResponseShape
 from raftchaos.probes.spec.load_parameters import LoadParameters
@@ -314,6 +317,54 @@ def test_a_restart_takes_the_checks_over_but_no_baseline(cluster: CheckedCluster
     assert not any(sample.service_activity.is_from_earlier_task for sample in cluster.received[task])
 
 
+def test_the_new_checks_of_a_restart_learn_nothing_from_the_broken_service(cluster: CheckedCluster) -> None:
+    cluster.script[FIRST] = [BREAKS]
+    cluster.begin(suite_of(replace(cell(FIRST), consents=("restartService",))))
+    cluster.advance_until(lambda: any(run.live for run in cluster.state.runs.values()))
+    cluster.is_broken = True
+    cluster.finish_task()
+    cluster.pass_time(MAX_LINGER_MS / 1000 + 1)
+    cluster.is_broken = False  # Its responses are good by themselves, as an empty page is.
+    restart = cluster.begin_next_cell()
+    cluster.until(lambda: cluster.state.tasks[restart].may_have_injected)
+    assert (cluster.started[-1], len(cluster.keys), cluster.baselines) == ("restart-shop", 3, ({}, {}))
+
+
+NEW_FORM = MediaTypeChanged("application/json", ("text/html",))
+
+
+@pytest.mark.parametrize(
+    ("failure", "is_deployed", "learns_anew"),
+    [(NEW_FORM, True, True), (NEW_FORM, False, False), (IncompleteBody("empty"), True, False)],
+)
+def test_only_processes_that_were_replaced_between_faults_may_respond_in_a_new_form(
+    cluster: CheckedCluster, failure: ProbeFailure, is_deployed: bool, learns_anew: bool
+) -> None:
+    cluster.run_first_cell()
+    cluster.pass_time(1)
+    cluster.process_started_ms = cluster.now_ms if is_deployed else 0
+    cluster.pass_time(2)
+    (key,) = cluster.running["probes"]
+    cluster.reporter.on_probe_result(key, failure, 100)
+    cluster.pass_time(1)
+    assert (key not in cluster.baselines[0]) == learns_anew
+
+
+def test_an_audit_that_would_run_out_of_numbers_is_not_adopted(cluster: CheckedCluster) -> None:
+    cluster.run_first_cell()
+    cluster.begin_next_cell()
+    (assignment,) = (each for each in cluster.reporter._assignments if isinstance(each.definition, ResolvedLoad))
+    parameters = replace(ORDERS.parameters, requests_per_second=100.0, audit=WriteAuditSpec(read="http://shop/done"))
+    audited = assignment._replace(definition=replace(ORDERS, parameters=parameters))
+    for seconds, is_adopted in ((60, True), (limits.MAX_AUDITED_WRITES // 100 - 60, False)):
+        checks = Checks()
+        checks.update(cluster.state, [audited], cluster.now_ms - 1000 * seconds, has_lease=True)
+        (check,) = checks.loads.values()
+        check.assignment = audited._replace(task=replace(audited.task, id="earlier"))
+        checks.update(cluster.state, [audited], cluster.now_ms, has_lease=True)
+        assert (check in checks.loads.values()) == is_adopted
+
+
 def test_the_results_under_the_fault_of_another_task_are_no_baseline(cluster: CheckedCluster) -> None:
     cluster.run_first_cell()
     cluster.accept("other", orchestration("parallel", step("one", 8)))
@@ -326,6 +377,7 @@ def test_the_results_under_the_fault_of_another_task_are_no_baseline(cluster: Ch
 ENDINGS: dict[str, Callable[[CheckedCluster], object]] = {
     "a halt": lambda cluster: cluster.must(c.Halt("halt", "an incident", "n1")),
     "a stop": lambda cluster: cluster.must(c.CancelSuiteRun(RUN)),
+    "a freeze": lambda cluster: cluster.must(c.AddFreeze(Freeze("sale", cluster.now_ms, cluster.now_ms + 9000, ""))),
     "a saved change": lambda cluster: save(cluster, suite_of(cell(SECOND, observer(), load=()))),
     "the end of the node's lease": lambda cluster: cluster.reporter.on_lapsed(1),
     "a long pause": lambda cluster: cluster.pass_time(MAX_LINGER_MS / 1000),
