@@ -6,7 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.cluster.admission import admission
-from raftchaos.cluster.state.problems import BrokenService
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.cluster.state_machine.apply import suite_run_history
 from raftchaos.common import limits
@@ -102,12 +101,10 @@ def test_an_accepted_failure_of_an_earlier_run_counts_while_its_service_is_broke
     )
     cluster.script["s0-db-slow"] = [results.BREAKS]
     assert fire(cluster, accepting).exit_code == 1
-    assert fire(cluster, accepting).exit_code == 0
-    # The simulated nodes watch no service, so no task notes the damage.
-    broken = BrokenService(name="s0", since_ms=cluster.now_ms, environment="", task="task", experiment="s0-db-slow")
-    state = replace(cluster.state, broken_services={broken.service_key: broken})
-    run = standing_matrix(state, "weekly", cluster.now_ms).run
-    assert run_outcome(state, replace(run, outcome=None), cluster.now_ms).exit_code == 1
+    assert fire(cluster, accepting).exit_code == 1
+    cluster.must(c.DeclareRepaired("s0"))
+    run = standing_matrix(cluster.state, "weekly", cluster.now_ms).run
+    assert run_outcome(cluster.state, replace(run, outcome=None), cluster.now_ms).exit_code == 0
 
 
 def test_a_resumed_run_keeps_no_pass_that_a_later_task_has_refuted(cluster):
