@@ -379,9 +379,12 @@ def find_unrelated_outage(
     the dependency as they arrive, unlike those that wait for a thread. On a busy service, the misses of a cache look
     like chance overlaps, so the bad requests must also be more than those misses could be.
     """
+    has_thread = any(second.activity.background_calls for second in baseline)
+    overlapping_routes = {name for name, usual in baselines.items() if usual.with_calls}
     for name, tallies in _tally_routes(seconds, baselines).items():
         usual = baselines.get(name, _NEW_ROUTE)
-        if not usual.is_frequent or usual.may_wait or name == OTHER_ROUTES:
+        has_made_all_calls = overlapping_routes == {name} and not has_thread
+        if not usual.is_frequent or usual.may_wait or name == OTHER_ROUTES or has_made_all_calls:
             continue
         evidence = _outage_of(name, tallies, usual, tolerated_ms)
         if evidence is None or (evidence.cause is ServiceCause.ANSWERS_FAILED and _HEALTH_CHECK.search(name)):

@@ -138,6 +138,7 @@ SLOW = {"total_ms": 4000, "slowest_ms": 2000}
 FAILED = {"good": 0, "server_errors": 2}
 ONE_ERROR = activity(page(good=1, server_errors=1), CALLS)
 BUSY_CALLS = link((40,) * 30, (60,) * 30)
+ONLY_CACHED_PAGE = activity(page(good=3, with_calls=1, total_ms=90), BUSY_CALLS)
 SHOP_WITH_THREAD = activity(page(), CALLS, background_calls=1)
 SHOP_WITH_JOBS = every(5, activity(page(), link((40, 700), (60, 400)), background_calls=1), SHOP)
 ON_OLD_CONNECTION = activity(page(), link((40,), (60,), **OLD))
@@ -343,6 +344,10 @@ SOUND = {
             15,
         ),
         Cause.ANSWERS_FAILED,
+    ),
+    "the requests of the only page queue behind a miss of its cache": (
+        Sample(ONLY_CACHED_PAGE, activity(page(with_calls=0, **SLOW), BUSY_CALLS), ONLY_CACHED_PAGE, 15),
+        Cause.ANSWERS_LATE,
     ),
     "a health check reports the dependency": (
         Sample(beside_shop("GET /ready"), beside_shop("GET /ready", **FAILED), beside_shop("GET /ready"), 15),
