@@ -1,6 +1,6 @@
 """The `checks` of a ChaosSuite, and the `audit` of one of its services: the requests that the system's users need."""
 
-from typing import Annotated, Any, Final, Literal
+from typing import Annotated, Any, Final
 
 from msgspec import Meta
 
@@ -9,6 +9,7 @@ from raftchaos.common.schema.base import SpecModel
 from raftchaos.common.schema.secrets import SECRET_URL
 from raftchaos.common.schema.values import HttpToken, Name, RequestBody
 from raftchaos.common.schema.violations import FieldConflict, InvalidValue, Violation
+from raftchaos.probes.catalog import CheckName, http
 from raftchaos.probes.catalog.base import FilePath, ProbeHeaders, Url
 from raftchaos.probes.catalog.grpc import GrpcMessage, HealthService
 from raftchaos.probes.catalog.http_requests import Form, Login, RequestSequence
@@ -36,9 +37,9 @@ class SuiteCheck(SpecModel):
     """A request that the system's users need. With `read`, it queues a job, and the check is an audit."""
 
     url: Annotated[Url, "URL that every cell requests. It must work before and after the faults."]
-    type: Annotated[
-        Literal["http", "grpc"], "http (the default), or grpc for a call of the health check or of the URL's method."
-    ] = "http"
+    type: Annotated[CheckName, "http (the default), or grpc for a call of the health check or of the URL's method."] = (
+        "http"
+    )
     method: Annotated[HttpToken, "Method of the request; default GET."] = "GET"
     headers: Annotated[ProbeHeaders | None, "Headers of the request. A value may be `{valueFrom: NAME}`."] = None
     body: Annotated[RequestBody | None, "Body of the request: text, or data that is sent as JSON."] = None
@@ -72,7 +73,8 @@ class SuiteCheck(SpecModel):
             if names_job or self.jobs_per_second is not None or self.settle_seconds is not None:
                 return FieldConflict("`read`, the address at which an audit finds its finished jobs")
             return None
-        if not self.keep_alive or self.type != "http" or self.message is not None or self.service is not None:
+        is_plain_request = self.type == http.PROBE.type and self.message is None and self.service is None
+        if not (self.keep_alive and is_plain_request):
             return FieldConflict("no keepAlive, type, message or service together with `read`")
         return None if names_job else _MISSING_RECORD
 

@@ -43,6 +43,8 @@ ProbeName = Literal[
 """The probe types, with the most commonly needed ones first."""
 PROBES: Final[tuple[str, ...]] = get_args(ProbeName)
 
+CheckName = Literal["http", "grpc"]
+"""The types that a check of a suite can have."""
 ActionName = Literal["http", "command"]
 """The probe types that can also be the action of a hook."""
 
