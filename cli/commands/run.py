@@ -43,14 +43,12 @@ lazy from raftchaos.cli.views.suite_plan import summary_parts
 lazy from raftchaos.cli.views.task import task_exit_code, task_parts
 lazy from raftchaos.client.api_client import Client
 lazy from raftchaos.client.messages.schedules import ScheduleView
-lazy from raftchaos.experiments.cells import CellFinding, CellPosition, MatrixCell
+lazy from raftchaos.experiments.cells import CellPosition, MatrixCell
 lazy from raftchaos.experiments.files.submission import cell_positions, scenarios_of, with_repaired
 lazy from raftchaos.experiments.validation.cell import acceptance_in
 lazy from raftchaos.experiments.validation.loader import Document
 lazy from raftchaos.probes.catalog import service
-lazy from raftchaos.suites.report.history_text import history_notes
-lazy from raftchaos.suites.report.matrix_text import cell_subject, remarks
-lazy from raftchaos.suites.report.single_cell import single_cell
+lazy from raftchaos.suites.report.single_cell import single_cell, single_cell_notes
 lazy from raftchaos.suites.runs.outcome import cell_exit_code
 lazy from raftchaos.verdicts.report.junit import MissingReport
 lazy from raftchaos.verdicts.results.report import TaskReport
@@ -279,7 +277,7 @@ def _print_corrections(corrections: Sequence[str]) -> None:
 
 
 def _conclude_cell(peers: str, experiment: Document, task: TaskView, task_code: int) -> int:
-    """Say whether a single cell has changed, is accepted or does not apply, and return its exit code."""
+    """Print the notes on a single cell, and return its exit code."""
 
     async def fetch_cell(client: Client) -> MatrixCell | None:
         report = await client.report(task.id, anomalies=False, moved_metrics=False)
@@ -291,11 +289,7 @@ def _conclude_cell(peers: str, experiment: Document, task: TaskView, task_code: 
             f"{task.name} has no result: the peer's report has no cell of the result matrix",
             hint="run the same release of raftchaos here and on the peers",
         )
-    for remark in remarks([cell] if cell.finding is CellFinding.NOT_OBSERVED else []):
-        print_note(sanitize(f"{remark.subject}: {remark.text} {remark.advice}"))
-    if not cell.is_applicable and cell.inapplicable_step is not None:
-        print_note(sanitize(f"{cell_subject(cell.position)} does not apply: {cell.inapplicable_step}."))
-    for note in history_notes([cell]):
+    for note in single_cell_notes(cell):
         print_note(sanitize(note))
     return cell_exit_code(cell, task_code)
 

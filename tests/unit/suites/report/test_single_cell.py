@@ -10,7 +10,15 @@ from msgspec.structs import replace
 from raftchaos.client.messages.matrix import CellView, Matrix
 from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import CellOutcome, CellPosition, CellStatus, FaultKind, MatrixCell, PastResult
+from raftchaos.experiments.cells import (
+    CellFinding,
+    CellOutcome,
+    CellPosition,
+    CellStatus,
+    FaultKind,
+    MatrixCell,
+    PastResult,
+)
 from raftchaos.experiments.files.submission import with_repaired
 from raftchaos.experiments.reasons.execution import DependencyStayedDown, NoOpenConnection
 from raftchaos.experiments.statuses import TaskStatus, exit_code
@@ -19,7 +27,7 @@ from raftchaos.experiments.validation.loader import Document, load_files, parse_
 from raftchaos.measurements.probe_failures import UnexpectedStatus
 from raftchaos.suites.report import formats, labels, matrix_text
 from raftchaos.suites.report.history_text import history_notes
-from raftchaos.suites.report.single_cell import single_cell
+from raftchaos.suites.report.single_cell import single_cell, single_cell_notes
 from raftchaos.suites.runs.outcome import cell_exit_code
 from raftchaos.verdicts.assembly.task_views import reason_view
 from raftchaos.verdicts.results.report import TaskReport
@@ -170,3 +178,19 @@ def test_a_change_is_marked_and_an_untested_failure_is_recalled() -> None:
 def test_an_acceptance_needs_a_reason(reason: object) -> None:
     with pytest.raises(InvalidDocument, match="accepted"):
         experiment("api-db-down", **{ACCEPTED_ANNOTATION: reason})
+
+
+def test_a_suspicion_in_a_single_cell_comes_with_the_way_to_settle_it() -> None:
+    passed = MatrixCell(
+        position=CellPosition("shop", "db", FaultKind.SHORT_OUTAGE),
+        experiment="shop-db-short-outage",
+        outcome=CellOutcome.SURVIVED,
+        verdict=Verdict.PASSED,
+    )
+    assert single_cell_notes(passed) == []
+    suspected = replace(
+        passed, outcome=CellOutcome("couldNotTell"), finding=CellFinding.WORK_NOT_SEEN, verdict=Verdict.INCONCLUSIVE
+    )
+    remark, way = single_cell_notes(suspected)
+    assert remark.endswith("Check that shop still does its work.")
+    assert "never followed by a restart" in way
