@@ -67,6 +67,17 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         "the process node exited with status 1, and stayed dead",
     ),
     (
+        service.WatcherFinding(
+            "caller", service.ServiceResult.UNKNOWN, service.ServiceCause.NOT_RUNNING, service="web"
+        ),
+        "at the caller web, the service has no process",
+    ),
+    (
+        execution.InstanceMayBeNeeded("redis", "down"),
+        "the service did not go on without one instance of redis in the step 'down': if another could have replaced "
+        "it, that is a defect, and otherwise skip this event",
+    ),
+    (
         observations.WindowOutOfRange(WRONG_ANSWERS, 60_000),
         f"'shop' was out of range over its window of 60 s ({FAILURE})",
     ),
