@@ -259,7 +259,7 @@ MUTANTS = (
     ),
     Mutant(
         "a service that is unhealthy by itself is not restarted",
-        "suites.runs.entry_results:_is_restart_the_remedy",
+        "suites.runs.entry_results:_has_experiment_broken_it",
         "",
         SUITE_RULES,
         "return True",

@@ -1,10 +1,8 @@
 """Tests of the judgment of an observed service. Each rule has a weak sample that it finds, and a sound one like it."""
 
 import random
-from collections.abc import Callable
-from functools import partial
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 import pytest
@@ -25,14 +23,13 @@ from raftchaos.experiments.reasons.service import (
 from raftchaos.experiments.reasons.service import ServiceCause as Cause
 from raftchaos.probes.results.service_activity import LinkRole, ProcessEvent, ServiceActivity
 from raftchaos.verdicts.evaluation.service.findings import with_later_exits
-from raftchaos.verdicts.evaluation.service.judge import BaselineMemo, Judgment, judge_service
+from raftchaos.verdicts.evaluation.service.judge import BaselineMemo, judge_service
 from raftchaos.verdicts.evaluation.service.records import (
     CheckEvidence,
     Expectations,
     FaultPeriod,
     PeriodKind,
     Second,
-    WatchedService,
 )
 from raftchaos.verdicts.wording.service_sentences import advise_on_finding, describe_finding
 from tests.support.paths import REPOSITORY_ROOT
@@ -47,49 +44,31 @@ from tests.support.service_records import (
     link,
     page,
 )
+from tests.support.service_samples import (
+    BASELINE_SECONDS,
+    CALLER,
+    CONNECTED,
+    DEAD,
+    FAILOVER,
+    OLD,
+    OPTIONAL,
+    PINGS,
+    SHOP_WITH_JOBS,
+    STORE,
+    TLS_CLIENTS,
+    TLS_SERVER,
+    Phase,
+    Sample,
+    every,
+    from_earlier_task,
+    hanging_tls_clients,
+    judge,
+    records,
+    switch,
+    tls_front,
+)
 
-BASELINE_SECONDS = 30
 RECORDINGS = REPOSITORY_ROOT / "tests" / "data" / "service-recordings"
-
-Phase = ServiceActivity | Callable[[int], ServiceActivity]
-"""The record of every second of a phase, or a function of the seconds since the phase began."""
-
-
-class Sample(NamedTuple):
-    """The behavior of a service before, under and after one fault."""
-
-    before: Phase
-    during: Phase
-    after: Phase
-    fault_seconds: int = 3
-    kind: PeriodKind = PeriodKind.TEMPORARY
-    expectations: dict[str, Any] = {}  # noqa: RUF012 - it is never changed
-    after_seconds: int = 100
-    before_seconds: int = BASELINE_SECONDS
-
-
-def records(*phases: tuple[Phase, int]) -> list[Second]:
-    activities = [phase(age) if callable(phase) else phase for phase, seconds in phases for age in range(seconds)]
-    return [Second(1000 * (index + 1), each) for index, each in enumerate(activities)]
-
-
-def judge(sample: Sample) -> Judgment:
-    seconds = records(
-        (sample.before, sample.before_seconds),
-        (sample.during, sample.fault_seconds),
-        (sample.after, sample.after_seconds),
-    )
-    start_ms = 1000 * sample.before_seconds
-    fault = FaultPeriod("down", start_ms, start_ms + 1000 * sample.fault_seconds, sample.kind)
-    return judge_service(seconds, [fault], Expectations("shop", "redis", **sample.expectations))
-
-
-def switch(first: ServiceActivity, at_second: int, then: ServiceActivity) -> Phase:
-    return lambda age: first if age < at_second else then
-
-
-def every(interval: int, rare: ServiceActivity, usual: ServiceActivity) -> Phase:
-    return lambda age: rare if age % interval == interval - 1 else usual
 
 
 def waiting(*links: Any, **changes: Any) -> Phase:
@@ -104,9 +83,6 @@ def restart(*parts: Any, status: int | None = 1, is_main: bool = True) -> Phase:
     return lambda age: event if age == 1 else activity(*parts)
 
 
-OPTIONAL = {"tolerated_outage_ms": 5000}
-OLD = {"oldest_connection_ms": 3_600_000}
-DEAD = activity(processes=0)
 CACHED = activity(page(with_calls=0))
 SLOW_PAGE_BESIDE_A_THREAD = activity(page(total_ms=400, slowest_ms=200), CALLS, background_calls=30)
 LATE = activity(page(total_ms=4000, slowest_ms=2000), CALLS)
@@ -114,17 +90,11 @@ LONG_POLL = activity(page(), page("GET /events", good=1, slowest_ms=30_000, pend
 FLAKY = every(4, activity(page(good=1, server_errors=1), CALLS), SHOP)
 REFUSED = link(role=LinkRole.CLIENTS, port=80, attempts=1, refused=1, is_http=True)
 ACCEPTED = activity(page(), CALLS, link(role=LinkRole.CLIENTS, port=80, attempts=1, is_http=True))
-PINGS = link((6,), (7,))
 HEARTBEATS = activity(PINGS)
 TWO_THREADS = activity(link((6, 30), (7, 200), open_connections=2))
 SUBSCRIBER = activity(link(received=(80,)))
-CONNECTED = activity(link())
-STORE = {"role": LinkRole.SERVER, "port": 5432}
-TLS_CLIENTS = {"role": LinkRole.CLIENTS, "port": 443}
-TLS_SERVER = activity(CALLS, link((900,), (300,), **TLS_CLIENTS))
 POOL = activity(page(), CALLS, processes=3)
 SMALLER_POOL = activity(page(), CALLS, processes=2)
-FAILOVER = PeriodKind.OLD_CONNECTIONS_DEAD
 READ_ONLY = PeriodKind.OLD_CONNECTIONS_REFUSING
 PROXIED = {"keeps_received_sizes": False}
 DECLINING = activity(page(declined=2), CALLS)
@@ -140,7 +110,6 @@ ONE_ERROR = activity(page(good=1, server_errors=1), CALLS)
 BUSY_CALLS = link((40,) * 30, (60,) * 30)
 ONLY_CACHED_PAGE = activity(page(good=3, with_calls=1, total_ms=90), BUSY_CALLS)
 SHOP_WITH_THREAD = activity(page(), CALLS, background_calls=1)
-SHOP_WITH_JOBS = every(5, activity(page(), link((40, 700), (60, 400)), background_calls=1), SHOP)
 ON_OLD_CONNECTION = activity(page(), link((40,), (60,), **OLD))
 HIDING_REFUSALS = replace(ON_OLD_CONNECTION, refused_calls=1)
 
@@ -522,15 +491,6 @@ def test_finished_jobs_clear_an_instance_only_if_it_may_have_done_them(name, exp
 CHECKED = {"checks": CheckEvidence(frozenset({443}))}
 
 
-def tls_front(**turns: int) -> ServiceActivity:
-    return activity(CALLS, link((900,), (300,), turns=page("a call to port 443", **turns), **TLS_CLIENTS))
-
-
-def hanging_tls_clients(pending: int) -> Phase:
-    turns = partial(page, "a call to port 443", good=0, pending=pending)
-    return lambda age: activity(link(), link((), (300,), turns=turns(oldest_pending_ms=1000 * age), **TLS_CLIENTS))
-
-
 @pytest.mark.parametrize(
     ("during", "expectations", "cause"),
     [
@@ -566,9 +526,6 @@ def test_a_check_of_the_pages_does_not_clear_a_scheduler_whose_workers_get_no_jo
     with_workers = activity(*CACHED.routes, CALLS, link((900,), (300,), role=LinkRole.CLIENTS, port=9989))
     checked = {"checks": CheckEvidence(frozenset({443}), has_met_fault=True)}
     assert judge(Sample(with_workers, RECONNECTING, pages, expectations=checked)).damage
-
-
-CALLER = {"watcher": WatchedService("shop", is_caller=True)}
 
 
 @pytest.mark.parametrize(
@@ -833,10 +790,6 @@ def test_the_baseline_ends_when_its_evidence_is_in(service: Phase, needed_second
     expectations = Expectations("shop", "redis")
     assert judge_service(records((service, needed_seconds)), [], expectations).objection is not None
     assert judge_service(records((service, needed_seconds + 1)), [], expectations).objection is None
-
-
-def from_earlier_task(record: ServiceActivity) -> ServiceActivity:
-    return msgspec.structs.replace(record, is_from_earlier_task=True)
 
 
 @pytest.mark.parametrize(

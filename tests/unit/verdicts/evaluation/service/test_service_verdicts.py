@@ -1,7 +1,5 @@
 """Tests of tasks with a `service` probe or a step with `until: recovered`, from their samples to their verdict."""
 
-from collections.abc import Callable
-from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -23,11 +21,22 @@ from raftchaos.experiments.reasons.steady_state import Confounded, NotRecoveredU
 from raftchaos.experiments.schedules import Schedule, ScheduleTiming
 from raftchaos.faults.results.target_loss import TargetLoss
 from raftchaos.faults.spec.resolved import ResolvedFault, ResolvedStep
-from raftchaos.probes.results.service_activity import LinkRole, ProcessEvent, ServiceActivity
-from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe, SourcePolicy
+from raftchaos.probes.results.service_activity import ProcessEvent, ServiceActivity
 from raftchaos.verdicts.evaluation.causes.confounders import find_confounder
 from raftchaos.verdicts.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.verdicts.evaluation.samples import ProbeSample, ProbeSource, TaskSample
+from tests.support.core.observed_driver import (
+    AROUND_FAULTS,
+    POOL,
+    SERVICE_PROBE,
+    WATCHED,
+    Behavior,
+    ChainDriver,
+    ObservedDriver,
+    behaves,
+    fault_seconds,
+    outcome,
+)
 from tests.support.core.state_machine_driver import (
     CAPABILITIES,
     PROBE_FAILED,
@@ -41,34 +50,7 @@ from tests.support.core.state_machine_driver import (
 from tests.support.reasons import assert_reason
 from tests.support.service_records import CALLS, FAILING_SHOP, RECONNECTING, SHOP, WORKER, activity, exited, link, page
 
-AROUND_FAULTS = (ProbePhase.BEFORE, ProbePhase.AFTER)
-WATCHED = {"service": "shop", "dependency": "redis"}
-SERVICE_PROBE = ResolvedProbe("shop", "service", WATCHED, {}, AROUND_FAULTS, SourcePolicy.TARGETS)
 FAILOVER = step("failover", 240, faults=(ResolvedFault("latency", {}, until_recovered=True),))
-
-Behavior = Callable[["ObservedDriver"], ServiceActivity]
-
-
-class ObservedDriver(StateMachineDriver):
-    """A cluster of one node, which runs one task and observes a service that behaves as a function says."""
-
-    def __init__(self, behavior: Behavior, *steps: ResolvedStep, **changes: Any) -> None:
-        super().__init__(nodes=1, check_all=False)
-        self.behavior = behavior
-        self.samples: list[TaskSample] = []
-        self.begin("t", *steps, **changes)
-
-    def begin(self, task: str, *steps: ResolvedStep, **changes: Any) -> None:
-        """Submit the task that gets the samples from now on."""
-        self.observed_task = task
-        fields = {"steady_state": (SERVICE_PROBE,), "recovery_timeout_seconds": 90, **changes}
-        self.accept(task, orchestration("parallel", *steps, **fields))
-
-    def observe(self) -> None:
-        if self.now_ms % 1000 == 0:
-            sample = ProbeSample(self.now_ms, ((0, 0),), service_activity=self.behavior(self))
-            self.samples.append(TaskSample(self.observed_task, ProbeSource(0), sample))
-            self.services.on_samples(self.now_ms, self.state, "n1", self.samples[-1:])
 
 
 class ProbedDriver(ObservedDriver):
@@ -78,21 +60,6 @@ class ProbedDriver(ObservedDriver):
         super().observe()
         sample = TaskSample(self.observed_task, ProbeSource(1), ProbeSample(self.now_ms, (PROBE_PASSED,)))
         self.services.on_samples(self.now_ms, self.state, "n1", [sample])
-
-
-def fault_seconds(driver: StateMachineDriver) -> float | None:
-    """Return for how long the current fault has been active, or None if there is none."""
-    runs = driver.state.runs_of("t")
-    return next(((driver.now_ms - run.active_ms) / 1000 for run in runs if run.status is RunStatus.ACTIVE), None)
-
-
-def behaves(before: ServiceActivity, during: ServiceActivity, after: ServiceActivity) -> Behavior:
-    return lambda driver: during if fault_seconds(driver) else after if driver.activated_runs else before
-
-
-def outcome(task: FinishedTask) -> tuple[str, ServiceCause | None]:
-    finding = task.evaluation.service_finding
-    return task.verdict, finding.cause if finding else None
 
 
 CACHED = activity(page(with_calls=0))
@@ -187,26 +154,6 @@ def test_work_that_returns_with_the_revert_of_a_failover_fails_it_before_the_nex
     assert (len(driver.activated_runs), driver.state.damage) == (1, {})
 
 
-class ChainDriver(ObservedDriver):
-    """Like its base class, with a chain of callers in front of the service, the nearest first."""
-
-    def __init__(self, behavior: Behavior, **callers: Behavior) -> None:
-        self.callers = callers
-        probes = [
-            replace(SERVICE_PROBE, name=name, parameters={"service": name, "dependency": called, "role": "caller"})
-            for called, name in pairwise(("shop", *callers))
-        ]
-        super().__init__(behavior, step("down", 3), steady_state=(SERVICE_PROBE, *probes))
-
-    def observe(self) -> None:
-        super().observe()
-        for index, behavior in enumerate(self.callers.values() if self.now_ms % 1000 == 0 else (), 1):
-            sample = ProbeSample(self.now_ms, ((0, 0),), service_activity=behavior(self))
-            self.services.on_samples(self.now_ms, self.state, "n1", [TaskSample("t", ProbeSource(index), sample)])
-
-
-ENCRYPTED = activity(CALLS, link((900,), (300,), role=LinkRole.CLIENTS, port=6432))
-POOL = behaves(ENCRYPTED, RECONNECTING, ENCRYPTED)
 SOUND_CALLER = behaves(SHOP, FAILING_SHOP, SHOP)
 IDLE_CALLER = behaves(*[activity(link())] * 3)
 

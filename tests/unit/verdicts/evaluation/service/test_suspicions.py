@@ -11,7 +11,7 @@ from raftchaos.verdicts.evaluation.service.judge import judge_service
 from raftchaos.verdicts.evaluation.service.records import CheckEvidence, Expectations, FaultPeriod
 from tests.support import random_services
 from tests.support.service_records import CALLS, RECONNECTING, SHOP, WORKER, activity, exited, link, page
-from tests.unit.verdicts.evaluation.service.test_judge import (
+from tests.support.service_samples import (
     CALLER,
     CONNECTED,
     DEAD,

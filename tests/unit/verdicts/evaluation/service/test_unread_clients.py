@@ -8,9 +8,20 @@ from raftchaos.probes.results.service_activity import LinkRole
 from raftchaos.verdicts.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.verdicts.evaluation.service.judge import judge_service
 from raftchaos.verdicts.evaluation.service.records import CheckEvidence, Expectations, FaultPeriod
+from tests.support.core.observed_driver import (
+    AROUND_FAULTS,
+    ENCRYPTED,
+    POOL,
+    SERVICE_PROBE,
+    ChainDriver,
+    ObservedDriver,
+    behaves,
+    fault_seconds,
+    outcome,
+)
 from tests.support.core.state_machine_driver import PROBE_FAILED, PROBE_PASSED, START_MS, probe, step
 from tests.support.service_records import CALLS, RECONNECTING, SHOP, WORKER, activity, link, page
-from tests.unit.verdicts.evaluation.service.test_judge import (
+from tests.support.service_samples import (
     CONNECTED,
     FAILOVER,
     OPTIONAL,
@@ -22,17 +33,6 @@ from tests.unit.verdicts.evaluation.service.test_judge import (
     judge,
     records,
     tls_front,
-)
-from tests.unit.verdicts.evaluation.service.test_service_verdicts import (
-    AROUND_FAULTS,
-    ENCRYPTED,
-    POOL,
-    SERVICE_PROBE,
-    ChainDriver,
-    ObservedDriver,
-    behaves,
-    fault_seconds,
-    outcome,
 )
 
 UNREADABLE = ("inconclusive", Cause.ANSWERS_UNREADABLE)
