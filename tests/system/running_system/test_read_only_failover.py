@@ -82,8 +82,8 @@ def test_a_client_that_requires_tls_is_spared_the_errors_and_gets_its_failover(h
     experiments = "chaos/experiments/*-errors.yaml chaos/experiments/*-failover.yaml"
     result = host.attempt(f"COLUMNS=500 raftchaos run {experiments}", timeout=700)
 
-    assert result.exit_code == 4, result.output
-    assert re.search("postgres +inconclusive.* recovered", result.output), result.output
-    assert "encrypts its calls" in result.output
+    assert result.exit_code == 0, result.output
+    assert re.search("postgres +does not apply.* recovered", result.output), result.output
+    assert "accepts no unencrypted connection, so its handling of errors is untested" in result.output
     # Each redirect costs the pool and a second of logins, and the failover costs the pool once more.
     assert (host.folder / "statuses").read_text().count("503") < 30
