@@ -15,11 +15,13 @@ def gather_check_evidence(all_series: Iterable[ProbeSeries], last_job_done_ms: i
     has_met_fault = False
     for series in all_series:
         probe = series.probe
-        if (port := _port_of_kept_connection(probe)) is not None:
+        port = _port_of_kept_connection(probe)
+        if port is not None:
             ports.add(port)
+        is_monitored = probe.traits.source is EvidenceSource.MONITORING and not probe.traits.is_safeguard
+        if port is not None or is_monitored:
             usual_errors = sum(measurement.bad for measurement in series.baseline_measurements())
             has_met_fault |= series.bad - usual_errors > usual_errors
-        has_met_fault |= probe.traits.source is EvidenceSource.MONITORING and not probe.traits.is_safeguard
     return CheckEvidence(frozenset(ports), has_met_fault, last_job_done_ms or 0)
 
 

@@ -102,7 +102,7 @@ class CheckEvidence(NamedTuple):
     ports: frozenset[int] = frozenset()
     """The ports to which checks keep a connection."""
     has_met_fault: bool = False
-    """Whether such a check has suffered from the faults, or an objective measures the real clients."""
+    """Whether such a check, or an objective, has suffered from the faults."""
     last_job_done_ms: int = 0
     """The latest time at which the audits have seen a job finish, or 0 if there is none."""
 
