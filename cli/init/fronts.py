@@ -1,4 +1,4 @@
-"""What `raftchaos init` says and asks about a front whose clients cannot be read."""
+"""The notes and questions of `raftchaos init` about a front whose clients cannot be read."""
 
 from collections.abc import Sequence
 

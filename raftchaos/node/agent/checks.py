@@ -69,7 +69,7 @@ class Assignment(NamedTuple):
 
 
 class SuiteTask(NamedTuple):
-    """What the checks of a task need to know about its suite run."""
+    """The facts about a task's suite run that its checks need."""
 
     run: str
     revision: int

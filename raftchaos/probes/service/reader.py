@@ -17,7 +17,7 @@ class Http2Quota:
 
 @dataclass(slots=True)
 class ServedPort:
-    """What the connections to one listening port share."""
+    """The state that the connections to one listening port share."""
 
     number: int
     requests: RequestLedger

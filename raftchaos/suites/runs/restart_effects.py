@@ -1,4 +1,4 @@
-"""What a restart has shown, and how that completes the result of the cell that it has followed.
+"""Derives the effect of a restart, and amends the result of the cell that it has followed.
 
 A cell is judged as soon as its task ends, and each restart then *amends* that result in the command that records the
 restart. So the state is complete after every command, wherever a stop or a new leader interrupts the restarts.

@@ -41,7 +41,7 @@ _STATES_BY_WEIGHT: Final = (None, ProbeState.QUIET, ProbeState.OK, ProbeState.UN
 
 
 class Seen(Record, frozen=True, array_like=True):
-    """What a watcher saw in some period."""
+    """A watcher's counts in some period."""
 
     state: ProbeState | None = None
     good: Count = 0
@@ -64,7 +64,7 @@ class Seen(Record, frozen=True, array_like=True):
 
 
 class RecordedWatcher(Record, frozen=True, array_like=True):
-    """What one watcher saw on one node."""
+    """The observations of one watcher on one node."""
 
     spans: tuple[tuple[Count, Seen], ...]
     """The index of each span in which anything was seen, with what that was."""

@@ -1,4 +1,4 @@
-"""What a task's other probes and its audits add to the judgment of its services."""
+"""The evidence that a task's other probes and its audits add to the judgment of its services."""
 
 from collections.abc import Iterable
 from urllib.parse import urlsplit

@@ -5,15 +5,9 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from raftchaos.common.records.record import MAX_INT64
-from raftchaos.experiments.reasons.service import (
-    ServiceCause,
-    ServiceFinding,
-    Suspect,
-)
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, Suspect
 from raftchaos.verdicts.evaluation.service import answers, content, processes, suspicions, unread_clients, work
-from raftchaos.verdicts.evaluation.service.baseline import (
-    Baseline,
-)
+from raftchaos.verdicts.evaluation.service.baseline import Baseline
 from raftchaos.verdicts.evaluation.service.records import (
     SECOND_MS,
     Evidence,

@@ -5,14 +5,10 @@ from dataclasses import replace
 from typing import Final
 
 from raftchaos.cluster.state.damage import StoppedWork
-from raftchaos.experiments.reasons.service import (
-    ServiceCause,
-)
+from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.probes.results.service_activity import LinkRole
 from raftchaos.verdicts.evaluation.service import answers, content, processes, suspicions, work
-from raftchaos.verdicts.evaluation.service.baseline import (
-    Baseline,
-)
+from raftchaos.verdicts.evaluation.service.baseline import Baseline
 from raftchaos.verdicts.evaluation.service.records import (
     RECENT_MS,
     SECOND_MS,

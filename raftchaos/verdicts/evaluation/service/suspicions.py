@@ -3,14 +3,10 @@
 from collections.abc import Sequence
 
 from raftchaos.cluster.state.damage import StoppedWork
-from raftchaos.experiments.reasons.service import (
-    ServiceCause,
-)
+from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.probes.results.service_activity import LinkRole
 from raftchaos.verdicts.evaluation.service import answers, unread_clients, work
-from raftchaos.verdicts.evaluation.service.baseline import (
-    Baseline,
-)
+from raftchaos.verdicts.evaluation.service.baseline import Baseline
 from raftchaos.verdicts.evaluation.service.records import (
     RECENT_MS,
     SECOND_MS,

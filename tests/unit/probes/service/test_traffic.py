@@ -186,9 +186,8 @@ def counts(wire: Wire) -> tuple[int, int, int]:
     return route.good, route.cut_off, route.unverified
 
 
-@pytest.mark.parametrize("name", ANSWERS)
-def test_an_answer_that_breaks_off_is_an_error(wire: Wire, name: str) -> None:
-    parts, expected = ANSWERS[name]
+def answered_client(wire: Wire, parts: list[bytes | int]) -> Connection:
+    """Return a client that has got these parts of an answer. A number stands for bytes that were not copied."""
     client = wire.client()
     client.receive(REQUEST)
     for part in parts:
@@ -196,6 +195,13 @@ def test_an_answer_that_breaks_off_is_an_error(wire: Wire, name: str) -> None:
             client.sequences[True] += part
         else:
             client.send(part)
+    return client
+
+
+@pytest.mark.parametrize("name", ANSWERS)
+def test_an_answer_that_breaks_off_is_an_error(wire: Wire, name: str) -> None:
+    parts, expected = ANSWERS[name]
+    client = answered_client(wire, parts)
     client.send(flags=FIN | ACK)
     assert counts(wire) == expected
 
@@ -216,13 +222,7 @@ BODIES = {
 @pytest.mark.parametrize("name", BODIES)
 def test_the_body_of_a_success_is_measured_once(wire: Wire, name: str) -> None:
     parts, body_bytes = BODIES[name]
-    client = wire.client()
-    client.receive(REQUEST)
-    for part in parts:
-        if isinstance(part, int):
-            client.sequences[True] += part
-        else:
-            client.send(part)
+    client = answered_client(wire, parts)
     client.receive(REQUEST)
     (route,) = wire.report().routes
     assert route.body_sizes == (() if body_bytes is None else ((size_class(body_bytes), 1),))
