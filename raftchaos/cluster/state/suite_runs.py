@@ -13,6 +13,7 @@ from msgspec import Meta
 from raftchaos.cluster.state.cells import CellAmendment, CellResult
 from raftchaos.common import limits
 from raftchaos.common.records.record import Count, Record
+from raftchaos.common.schema.suite_names import SuiteName
 from raftchaos.common.verdict import EXIT_CODES, Verdict
 from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.cells import RestartEffect
@@ -223,7 +224,7 @@ class SuiteRun(Record, frozen=True, omit_defaults=True):
     """One execution of a suite. All times are wall-clock milliseconds, as stamped by a leader."""
 
     id: _TaskId
-    name: _Name
+    name: SuiteName
     """The name of the suite."""
     submitted_ms: Count
     suite: ResolvedSuite | None

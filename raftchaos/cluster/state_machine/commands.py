@@ -487,6 +487,8 @@ class SaveSuite(Command, frozen=True):
     saved: SavedSuite
     replaced_revision: Count | None = None
     """If set, the command is refused unless the suite still has this `SavedSuite.revision`."""
+    former_name: str | None = None
+    """A name that the suite has had. It takes over the saved suite and the runs of that name."""
 
 
 class RecordSeenServices(Command, frozen=True):
