@@ -234,6 +234,58 @@ class Weakening(ApiObject, frozen=True, kw_only=True):
     """Whether this is the result that has confirmed it. Only that result is reported as a change."""
 
 
+_LASTING_HARM_SHARE: Final = 0.2
+"""The share of bad requests, or of the jobs that finish, which tells a lasting harm from the tail of a fault."""
+_MIN_STOPPED_JOBS: Final = 3
+"""Fewer jobs than this may simply be under way."""
+
+
+class Aftermath(ApiObject, frozen=True, kw_only=True):
+    """What the users met while a service should have been well: after its last fault, or under one it must escape."""
+
+    fault_seconds: int
+    """The length of that fault."""
+    seconds: int
+    requests: RequestCounts
+    accepted_jobs: int = 0
+    """The jobs of the audits that the system accepted meanwhile."""
+    finished_jobs: int = 0
+
+    @property
+    def are_requests_harmed(self) -> bool:
+        """Whether requests went on failing or being late."""
+        return self.requests.bad > _LASTING_HARM_SHARE * self.requests.total
+
+    @property
+    def have_jobs_stopped(self) -> bool:
+        """Whether jobs were accepted, and hardly any finished."""
+        return self.accepted_jobs >= _MIN_STOPPED_JOBS and self.finished_jobs < _LASTING_HARM_SHARE * self.accepted_jobs
+
+    @property
+    def has_spared_users(self) -> bool:
+        """Whether both requests and jobs were observed, and went well."""
+        was_observed = bool(self.requests.total and self.accepted_jobs)
+        return was_observed and not (self.are_requests_harmed or self.have_jobs_stopped)
+
+
+class WeaknessCause(StrEnum):
+    """Why a service fails, as far as the evidence shows. The failed cells with one cause need one fix."""
+
+    WORK_NOT_RESUMED = "workNotResumed"
+    """The service's background work does not go on after an error."""
+    BROKEN_CONNECTIONS = "brokenConnections"
+    """The service does not replace the connections that were closed."""
+    SILENT_CONNECTIONS = "silentConnections"
+    """The service keeps connections on which nothing arrives any more."""
+    OLD_ADDRESS = "oldAddress"
+    NO_TIMEOUT = "noTimeout"
+    NO_BULKHEAD = "noBulkhead"
+    """The calls to one dependency can occupy all of the service's threads."""
+    LOST_WRITES = "lostWrites"
+    OTHER = "other"
+    """Any other cause, which the cell's `advice` addresses."""
+
+
 class CellJudgment(ApiObject, frozen=True, kw_only=True):
     """The result of one experiment, in codes and figures."""
 
@@ -268,6 +320,8 @@ class CellJudgment(ApiObject, frozen=True, kw_only=True):
     """The caller that was broken or suspected at the end, if that was not the tested service."""
     restart_effect: RestartEffect | None = None
     """The effect of the last restart that has followed the experiment, if any has."""
+    aftermath: Aftermath | None = None
+    """What the users met, if the service did not recover or may not have."""
 
     @property
     def blamed_service(self) -> str:
@@ -316,6 +370,10 @@ class MatrixCell(CellJudgment, frozen=True, kw_only=True):
     """The reasons for the verdict in words."""
     advice: str | None = None
     """What the experiment's own report advises for the cause of a failure, a restart, or a lack of evidence."""
+    cause: WeaknessCause | None = None
+    """The cause of a failure, if the experiment's own evidence shows it."""
+    protocol: str | None = None
+    """The protocol in which the service calls the dependency, if discovery has recognized it."""
     inapplicable_step: str | None = None
     """Why a step does not apply to the service, as a clause. The outcome rests on the other steps, if there are any."""
     ended_ms: int | None = None
@@ -369,6 +427,15 @@ class MatrixCell(CellJudgment, frozen=True, kw_only=True):
             return None
         harms = (_HARM_OF_FINDINGS.get(self.finding), self.observed_harm, Harm.OTHER)
         return next(harm for harm in Harm if harm in harms)
+
+    @property
+    def has_work_stopped(self) -> bool:
+        """Whether the service's jobs or its other background work are known to have stopped."""
+        if self.restart_effect is RestartEffect.WORK_RETURNED or self.cause is WeaknessCause.WORK_NOT_RESUMED:
+            return True
+        return (
+            self.aftermath is not None and self.aftermath.have_jobs_stopped and not self.aftermath.are_requests_harmed
+        )
 
     @property
     def has_changed(self) -> bool:

@@ -27,7 +27,7 @@ conditions that the service broke. The label names the worst harm, so the first 
 `MatrixCell.status` and `MatrixCell.harm` in `raftchaos.experiments.cells` derive the color and the label's harm.
 
 - `judge` has the rules. Start reading here.
-- `user_harm` chooses the watcher whose requests a cell counts.
+- `user_harm` chooses the watcher whose requests a cell counts, and `aftermath` counts the harm that has lasted.
 - `evidence` reads the facts for them from the task's report.
 - `blame` names the caller that is broken, if the tested service is not.
 - `grounds` chooses the reasons and the cause that the cell keeps, which `raftchaos.suites.report.cell_text` words.

@@ -11,6 +11,7 @@ from raftchaos.cluster.state.cells import MAX_JUDGED_CELL_BYTES, StoredFigures
 from raftchaos.common.records.record import Count, Record, pack, unpack
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import (
+    Aftermath,
     CellFigures,
     CellFinding,
     CellJudgment,
@@ -37,6 +38,14 @@ class _Weakening(Record, frozen=True, array_like=True):
     is_new: bool
 
 
+class _Aftermath(Record, frozen=True, array_like=True):
+    fault_seconds: Count
+    seconds: Count
+    requests: tuple[Count, Count, Count]
+    accepted_jobs: Count
+    finished_jobs: Count
+
+
 class _Result(Record, frozen=True, array_like=True, omit_defaults=True):
     """The fields of a `CellJudgment` that say what has happened."""
 
@@ -57,6 +66,7 @@ class _Result(Record, frozen=True, array_like=True, omit_defaults=True):
     """The `counted_at`, unless that is the tested service."""
     blamed_caller: str | None = None
     restart_effect: RestartEffect | None = None
+    aftermath: _Aftermath | None = None
 
 
 class _Cell(Record, frozen=True, array_like=True):
@@ -131,6 +141,11 @@ def _result_of(judgment: CellJudgment) -> _Result:
     weakening = None
     if weaker := judgment.weakening:
         weakening = _Weakening(weaker.worse, stored_figures(weaker.usual), weaker.is_confirmed, weaker.is_new)
+    aftermath = None
+    if met := judgment.aftermath:
+        aftermath = _Aftermath(
+            met.fault_seconds, met.seconds, astuple(met.requests), met.accepted_jobs, met.finished_jobs
+        )
     return _Result(
         outcome=judgment.outcome,
         finding=judgment.finding,
@@ -148,6 +163,7 @@ def _result_of(judgment: CellJudgment) -> _Result:
         weakening=weakening,
         blamed_caller=judgment.blamed_caller,
         restart_effect=judgment.restart_effect,
+        aftermath=aftermath,
     )
 
 
@@ -159,6 +175,15 @@ def _judgment_of(result: _Result, position: CellPosition, experiment: str, task:
             usual=shown_figures(weaker.usual),
             is_confirmed=weaker.is_confirmed,
             is_new=weaker.is_new,
+        )
+    aftermath = None
+    if met := result.aftermath:
+        aftermath = Aftermath(
+            fault_seconds=met.fault_seconds,
+            seconds=met.seconds,
+            requests=RequestCounts(*met.requests),
+            accepted_jobs=met.accepted_jobs,
+            finished_jobs=met.finished_jobs,
         )
     has_real_requests = result.requests is not None and not result.are_own_requests
     return CellJudgment(
@@ -181,4 +206,5 @@ def _judgment_of(result: _Result, position: CellPosition, experiment: str, task:
         weakening=weakening,
         blamed_caller=result.blamed_caller,
         restart_effect=result.restart_effect,
+        aftermath=aftermath,
     )

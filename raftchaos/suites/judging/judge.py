@@ -34,6 +34,7 @@ from raftchaos.probes.catalog import probe_traits
 from raftchaos.probes.catalog.base import SampleKind
 from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.suites.judging import evidence
+from raftchaos.suites.judging.aftermath import measure_aftermath
 from raftchaos.suites.judging.blame import caller_in_finding
 from raftchaos.suites.judging.grounds import gather_grounds
 from raftchaos.suites.judging.judged_cell import JudgedCell
@@ -106,6 +107,7 @@ def judge_cell(position: CellPosition, summary: FinishedTask, report: TaskReport
         outage_seconds=evidence.outage_seconds(position, report),
         figures=evidence.measure_figures(summary, report, harm),
         blamed_caller=caller_in_finding(summary, report, finding),
+        aftermath=measure_aftermath(report, finding, harm.service),
     )
     return JudgedCell(judgment, gather_grounds(summary, report, outcome))
 

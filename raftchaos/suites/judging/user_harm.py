@@ -47,6 +47,18 @@ def measure_harm(tested_service: str, summary: FinishedTask, report: TaskReport)
     return front._replace(longest_wait_ms=_longest([front.longest_wait_ms, own.longest_wait_ms]))
 
 
+def user_watchers(report: TaskReport, counted_at: str | None) -> list[WatcherSeries]:
+    """Return the watchers whose requests `measure_harm` has counted at a service, or else the experiment's own."""
+    watchers = report.timeline.watchers if report.timeline else ()
+    if counted_at is None:
+        return _own_senders(watchers, report, may_ask_instances=True)
+    if callers := [series for series in watchers if series.role is WatcherRole.CALLER and series.service == counted_at]:
+        return callers[:1]
+    tested = [series for series in watchers if series.role is WatcherRole.TESTED]
+    tested.sort(key=lambda series: _severity(_add_up([series], counted_at)))
+    return [*tested[-1:], *(series for series in watchers if series.role is WatcherRole.OTHER_INSTANCES)]
+
+
 class _Severity(NamedTuple):
     bad: int
     total: int
@@ -78,15 +90,21 @@ def _at_tested_service(
     return _sum([harm, others], name)
 
 
-def _of_own_requests(watchers: Sequence[WatcherSeries], report: TaskReport, *, may_ask_instances: bool) -> UserHarm:
-    """Return the requests of the checks and loads. Those that ask the affected instance itself are the last resort."""
+def _own_senders(
+    watchers: Sequence[WatcherSeries], report: TaskReport, *, may_ask_instances: bool
+) -> list[WatcherSeries]:
+    """Return the checks and loads. Those that ask the affected instance itself are the last resort."""
     probes = report.experiment.steady_state if report.experiment else ()
     instance_checks = {probe.name for probe in probes if probe.source_nodes is SourcePolicy.TARGETS}
     senders = [series for series in watchers if series.request is not None]
     outside = [
         series for series in senders if series.role is not WatcherRole.CHECK or series.name not in instance_checks
     ]
-    harm = _add_up(outside or (senders if may_ask_instances else []), None)
+    return outside or (senders if may_ask_instances else [])
+
+
+def _of_own_requests(watchers: Sequence[WatcherSeries], report: TaskReport, *, may_ask_instances: bool) -> UserHarm:
+    harm = _add_up(_own_senders(watchers, report, may_ask_instances=may_ask_instances), None)
     if harm.requests is None:
         return UserHarm()
     ignored = sum(reason.facts["atEnd"] for reason in report.task.reasons if reason.is_of(RedirectErrorsIgnored))

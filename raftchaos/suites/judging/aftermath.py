@@ -1,0 +1,56 @@
+"""Reads from a task's timeline what the users met while a service should have been well again, and was not."""
+
+from collections.abc import Iterable, Sequence
+from typing import Final
+
+from raftchaos.experiments.cells import Aftermath, CellFinding
+from raftchaos.experiments.probe_summaries import RequestCounts
+from raftchaos.suites.judging.user_harm import user_watchers
+from raftchaos.verdicts.results.report import TaskReport
+from raftchaos.verdicts.results.timeline import WatcherRole
+
+_LASTING_FINDINGS: Final = (
+    CellFinding.STAYED_BROKEN,
+    CellFinding.STUCK_UNDER_FAULT,
+    # A restart may yet show that these are failures.
+    CellFinding.MAY_HAVE_STOPPED,
+    CellFinding.WORK_NOT_SEEN,
+)
+
+
+def measure_aftermath(report: TaskReport, finding: CellFinding | None, counted_at: str | None) -> Aftermath | None:
+    """Return the aftermath of a cell's last fault, or None if the service has recovered or nothing was recorded.
+
+    Args:
+        counted_at: The service whose requests stand for the users, or None for the experiment's own.
+    """
+    if finding not in _LASTING_FINDINGS or report.timeline is None or not report.timeline.faults:
+        return None
+    fault = report.timeline.faults[-1]
+    fault_end_ms = fault.end_ms or report.task.ended_ms
+    if finding is CellFinding.STUCK_UNDER_FAULT:
+        start_ms, end_ms = fault.start_ms, fault_end_ms
+    else:
+        start_ms, end_ms = fault_end_ms, report.task.ended_ms
+    # Only whole intervals count.
+    first = max(0, -((report.start_ms - start_ms) // report.interval_ms))
+    end = (end_ms - report.start_ms) // report.interval_ms
+    if end <= first:
+        return None
+
+    def total(series: Iterable[Sequence[int]]) -> int:
+        return sum(sum(values[first:end]) for values in series)
+
+    watchers = user_watchers(report, counted_at)
+    failed = total(watcher.failed for watcher in watchers)
+    late = total(watcher.late for watcher in watchers)
+    audits = [
+        watcher for watcher in report.timeline.watchers if watcher.role is WatcherRole.AUDIT and any(watcher.done)
+    ]
+    return Aftermath(
+        fault_seconds=max(1, round((fault_end_ms - fault.start_ms) / 1000)),
+        seconds=round((end_ms - start_ms) / 1000),
+        requests=RequestCounts(total(watcher.good for watcher in watchers) + failed + late, failed, late),
+        accepted_jobs=total(audit.good for audit in audits) + total(audit.late for audit in audits),
+        finished_jobs=total(audit.done for audit in audits),
+    )
