@@ -7,6 +7,7 @@ from enum import StrEnum
 from typing import Final
 
 from raftchaos.common.schema.reason import BaseReason
+from raftchaos.probes.results.pod_incidents import PodIncident
 
 MAX_NAME_BYTES: Final = 64
 """The limit on each name in a finding, which keeps it below `limits.MAX_SERVICE_REASON_BYTES`."""
@@ -176,6 +177,19 @@ class WatcherFinding(ServiceFinding, frozen=True):
 
     service: str = ""
     is_caller: bool = True
+    incident: PodIncident | None = None
+    """What Kubernetes did meanwhile to a pod of this service, or else to one of the tested service."""
 
 
-AnyServiceFinding = ServiceFinding | WatcherFinding
+class PodFinding(ServiceFinding, frozen=True):
+    """A finding with what Kubernetes did meanwhile to the pod."""
+
+    incident: PodIncident | None = None
+
+
+AnyServiceFinding = ServiceFinding | WatcherFinding | PodFinding
+
+
+def incident_of(finding: ServiceFinding) -> PodIncident | None:
+    """Return the cause that Kubernetes has recorded for a finding, if any."""
+    return finding.incident if isinstance(finding, WatcherFinding | PodFinding) else None

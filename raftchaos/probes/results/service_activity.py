@@ -12,6 +12,7 @@ from enum import StrEnum
 from typing import Final
 
 from raftchaos.common.records.record import Count, Record
+from raftchaos.probes.results.pod_incidents import PodIncident
 
 MAX_ROUTES: Final = 32
 """The most routes in one record. The requests of all further routes are counted under `OTHER_ROUTES`."""
@@ -205,3 +206,5 @@ class ServiceActivity(Record, frozen=True, array_like=True, gc=False):
     """The number of open file descriptors of the lasting processes, or None if they were not counted."""
     threads: Count | None = None
     """The number of threads of the lasting processes, or None if they were not counted."""
+    pod_incidents: tuple[PodIncident, ...] | None = None
+    """What the pod's status has newly shown, which lags by a few seconds. None if no status is being read."""

@@ -7,6 +7,7 @@ from raftchaos.experiments.reasons.execution import MissedBecause
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, Suspect, WatcherFinding
 from raftchaos.reports import fixes
 from raftchaos.reports.text import count_of, format_count
+from raftchaos.verdicts.wording.pod_sentences import advise_on_incident, with_incident
 
 _STATUSES_OF_A_STOP: Final = (None, 0, -15, -9, 128 + 15, 128 + 9)
 """The statuses that a process may have after SIGTERM or SIGKILL, also as a shell or the JVM reports them."""
@@ -14,7 +15,7 @@ _STATUSES_OF_A_STOP: Final = (None, 0, -15, -9, 128 + 15, 128 + 9)
 
 def describe_finding(finding: ServiceFinding) -> str:
     """Return a clause without an initial capital or a final period."""
-    clause = _evidence(finding)
+    clause = with_incident(_evidence(finding), finding)
     if isinstance(finding, WatcherFinding):
         clause = f"at {_watched_service(finding)}, {clause}"
     if finding.step is not None:
@@ -182,6 +183,8 @@ def advise_on_finding(
 ) -> str | None:
     """Return what to do about a finding in full sentences, or None if it calls for nothing."""
     dependency = finding.dependency or "each dependency"
+    if advice := advise_on_incident(finding, dependency):
+        return advice
     if suspect is None:
         advice = _advise_on_cause(finding, dependency, has_audit=has_audit)
     else:

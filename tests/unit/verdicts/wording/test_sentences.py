@@ -10,6 +10,7 @@ from raftchaos.experiments.reasons import assertions, execution, observations, r
 from raftchaos.experiments.reasons.explanation import AnyReason, Explanation
 from raftchaos.experiments.statuses import ReasonCategory
 from raftchaos.measurements.probe_failure_text import describe_failure
+from raftchaos.probes.results.pod_incidents import IncidentKind, PodIncident
 from raftchaos.proxy.results.coverage import Miss, MissCause
 from raftchaos.verdicts.wording.sentences import describe, describe_explanation
 from tests.support.probe_results import STATUS_503
@@ -71,6 +72,15 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
             "caller", service.ServiceResult.UNKNOWN, service.ServiceCause.NOT_RUNNING, service="web"
         ),
         "at the caller web, the service has no process",
+    ),
+    (
+        service.PodFinding(
+            "shop",
+            service.ServiceResult.NOT_RECOVERED,
+            service.ServiceCause.EXITED,
+            incident=PodIncident(IncidentKind.EVICTED, "web-0"),
+        ),
+        "the kubelet evicted the pod web-0, and the service stayed down",
     ),
     (
         execution.InstanceMayBeNeeded("redis", "down"),
