@@ -308,6 +308,8 @@ def _describe_service(
         pod_uid=first.cgroups.pod_uid,
         listeners=tuple(sorted(listeners, key=lambda listener: listener.address)),
         programs=programs,
+        controller=first.service.controller,
+        has_volumes=first.service.has_volumes,
     )
 
 

@@ -13,6 +13,7 @@ from raftchaos.faults.results.inventory import (
     OWN_SERVICE,
     AddressTranslation,
     DiscoveryGap,
+    PodController,
     ServiceKind,
     service_of_unit,
 )
@@ -52,6 +53,9 @@ class ServiceName:
     aliases: tuple[str, ...] = ()
     container: str | None = None
     """The alias that selects only this container of a Compose service."""
+    controller: PodController | None = None
+    has_volumes: bool = False
+    """Whether the service is a pod that can write to a volume which outlasts it."""
 
 
 @dataclass(frozen=True, slots=True)

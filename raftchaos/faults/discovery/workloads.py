@@ -12,19 +12,29 @@ from typing import Final
 from raftchaos.common.network.kubernetes import Json, controller_of, long_running_containers
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.faults.discovery.naming import ServiceName
-from raftchaos.faults.results.inventory import AddressTranslation, ServiceKind
+from raftchaos.faults.results.inventory import AddressTranslation, PodController, ServiceKind
 
 _SERVICE_NAME_LABEL: Final = "kubernetes.io/service-name"
 _SCHEDULED_MINUTE: Final = re.compile(r"-\d{8}$")
 """The suffix that a CronJob gives to each of its Jobs: the minutes since 1970."""
 _ALL_ADDRESSES: Final = "::"
+_HASH_LABELS: Final = {
+    "pod-template-hash": PodController.DEPLOYMENT,
+    "rollouts-pod-template-hash": PodController.ARGO_ROLLOUT,
+}
+"""The labels with the suffix that a controller gives to the ReplicaSet of each release."""
+_VOLUMES_OF_ONE_POD: Final = frozenset(
+    {"configMap", "downwardAPI", "emptyDir", "ephemeral", "image", "projected", "secret"}
+)
+_API_SERVICE: Final = "default/kubernetes"
+"""The clients of the API server take its address from their environment, and look up no name."""
 
 
 def name_pod(pod: Json, services: Iterable[Json]) -> ServiceName:
     """Return the name NAMESPACE/WORKLOAD of a pod. Its aliases are the bare workload and its Services."""
     namespace = pod["metadata"]["namespace"]
     labels = pod["metadata"].get("labels") or {}
-    workload = _workload_of(pod)
+    workload, controller = workload_of(pod)
     aliases = {workload}
     for service in services:
         selector = service["spec"].get("selector")
@@ -32,7 +42,13 @@ def name_pod(pod: Json, services: Iterable[Json]) -> ServiceName:
             service_name = service["metadata"]["name"]
             aliases |= {service_name, f"{namespace}/{service_name}", f"{service_name}.{namespace}"}
     name = f"{namespace}/{workload}"
-    return ServiceName(name, ServiceKind.WORKLOAD, tuple(sorted(aliases - {name})))
+    return ServiceName(
+        name,
+        ServiceKind.WORKLOAD,
+        tuple(sorted(aliases - {name})),
+        controller=controller,
+        has_volumes=has_lasting_volumes(pod),
+    )
 
 
 def pods_named(name: str, pods: Sequence[Json], services: Sequence[Json]) -> list[Json]:
@@ -42,22 +58,40 @@ def pods_named(name: str, pods: Sequence[Json], services: Sequence[Json]) -> lis
     return of_workload or [pod for names, pod in named_pods if name in names.aliases]
 
 
-def _workload_of(pod: Json) -> str:
-    """Return a pod's workload. The owner's name reveals it, so the peer needs no right to read controllers."""
+def workload_of(pod: Json) -> tuple[str, PodController | None]:
+    """Return a pod's workload, and what replaces the pod. Its metadata reveals both, so no controller is read."""
     metadata = pod["metadata"]
     pod_name: str = metadata["name"]
-    template_hash = (metadata.get("labels") or {}).get("pod-template-hash")
+    labels = metadata.get("labels") or {}
     match controller_of(metadata):
-        case ("ReplicaSet", owner) if template_hash:
-            return owner.removesuffix(f"-{template_hash}")
+        case ("ReplicaSet", owner):
+            for label, controller in _HASH_LABELS.items():
+                if label in labels and owner.endswith(suffix := f"-{labels[label]}"):
+                    return owner.removesuffix(suffix), controller
+            return owner, PodController.OTHER
+        case ("StatefulSet", owner):
+            return owner, PodController.STATEFUL_SET
+        case ("DaemonSet", owner):
+            return owner, PodController.DAEMON_SET
         case ("Job", owner):
-            return _SCHEDULED_MINUTE.sub("", owner)
+            return _SCHEDULED_MINUTE.sub("", owner), None
         case ("Node", node):  # A static pod.
-            return pod_name.removesuffix(f"-{node}")
+            return pod_name.removesuffix(f"-{node}"), None
         case (_, owner):
-            return owner
+            return owner, PodController.OTHER
         case _:
-            return pod_name
+            return pod_name, None
+
+
+def has_lasting_volumes(pod: Json) -> bool:
+    """Return whether a pod can write to a volume that outlasts it, such as a claim or a directory of its node."""
+    spec = pod.get("spec") or {}
+    lasting = {volume["name"] for volume in spec.get("volumes") or () if _VOLUMES_OF_ONE_POD.isdisjoint(volume)}
+    for container in (*spec.get("containers", ()), *spec.get("initContainers", ())):
+        uses = (*container.get("volumeMounts", ()), *container.get("volumeDevices", ()))
+        if any(use["name"] in lasting and not use.get("readOnly") for use in uses):
+            return True
+    return False
 
 
 def pod_addresses(pod: Json) -> list[str]:
@@ -102,7 +136,15 @@ def service_translations(services: Iterable[Json], endpoint_slices: Iterable[Jso
                     yield AddressTranslation(address=endpoint, targets=(endpoint,), name=name)
             else:
                 for address in _virtual_addresses(service, port):
-                    yield AddressTranslation(address=address, targets=endpoints, name=name)
+                    host_name = _host_name(service, address) if name != _API_SERVICE else None
+                    yield AddressTranslation(address=address, targets=endpoints, name=name, host_name=host_name)
+
+
+def _host_name(service: Json, address: TcpAddress) -> str | None:
+    """Return the name that leads to an address of a Service. A pod's search domains complete it in any cluster."""
+    if address.host not in service["spec"].get("clusterIPs", ()):
+        return None
+    return f"{service['metadata']['name']}.{service['metadata']['namespace']}.svc"
 
 
 def _index_endpoints(endpoint_slices: Iterable[Json]) -> dict[tuple[str, str], set[TcpAddress]]:

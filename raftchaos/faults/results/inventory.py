@@ -34,6 +34,17 @@ class ServiceKind(StrEnum):
         return self in (ServiceKind.COMPOSE, ServiceKind.WORKLOAD, ServiceKind.CONTAINER)
 
 
+class PodController(StrEnum):
+    """The kind of controller that replaces the pods of a workload."""
+
+    DEPLOYMENT = "deployment"
+    STATEFUL_SET = "statefulSet"
+    DAEMON_SET = "daemonSet"
+    ARGO_ROLLOUT = "argoRollout"
+    OTHER = "other"
+    """A bare ReplicaSet, or the resource of an operator."""
+
+
 class ServiceListener(ApiObject, frozen=True):
     """An address at which a service accepts connections. It is a wildcard, or its network namespace has it."""
 
@@ -81,6 +92,10 @@ class LocalService(ApiObject, frozen=True, kw_only=True):
     """The digests of the programs or images that run. They are read only during a watch."""
     bound_services: tuple[str, ...] | None = None
     """The other services that systemd takes down with a restart of this one, or null unless a watch has asked it."""
+    controller: PodController | None = None
+    """What replaces the pod, or null if this is no pod, or one of a Job, a static one or a bare one."""
+    has_volumes: bool = False
+    """Whether this is a pod that can write to a volume which outlasts it."""
 
     def has_name(self, name: str) -> bool:
         """Return whether a name is that of the service, or one of its aliases."""
@@ -107,6 +122,8 @@ class AddressTranslation(ApiObject, frozen=True, kw_only=True):
     targets: tuple[TcpAddress, ...]
     name: str | None = None
     """The name for targets that are in no node's inventory, such as that of a Kubernetes Service."""
+    host_name: str | None = None
+    """For a ClusterIP, the name of its Service in the cluster's DNS, without the cluster's domain."""
 
 
 class WireProtocol(StrEnum):
