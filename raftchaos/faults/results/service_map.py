@@ -5,7 +5,7 @@ from typing import Final
 
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.schema.api_body import ApiObject, ApiResponse, MissingNode
-from raftchaos.faults.results.inventory import DiscoveryGap, DiscoveryGapKind, ServiceKind
+from raftchaos.faults.results.inventory import DiscoveryGap, DiscoveryGapKind, PodController, ServiceKind
 
 DEFAULT_WATCH_SECONDS: Final = 5
 MAX_WATCH_SECONDS: Final = 300
@@ -37,6 +37,10 @@ class MappedService(ApiObject, frozen=True, kw_only=True):
     """A short digest of the program or image that runs, or null if that is unknown. A restart does not change it."""
     bound_services: tuple[str, ...] | None = None
     """The other services that systemd takes down with a restart of this one, or null if that is unknown."""
+    controller: PodController | None = None
+    """What replaces its pods, or null if it has none, or they are those of a Job, static or bare."""
+    has_volumes: bool = False
+    """Whether its pods can write to volumes that outlast them."""
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -114,6 +118,8 @@ class ServiceLink(ApiObject, frozen=True, kw_only=True):
     """How the clients are known to have a choice among those, if they are."""
     name_server_count: int = 0
     """The most name servers that a client has, if one was seen to look up the dependency."""
+    cluster_host_name: str | None = None
+    """The DNS name of the Kubernetes Service whose ClusterIP the clients dialed, such as db.shop.svc."""
 
     @property
     def has_lasting_connections(self) -> bool:
