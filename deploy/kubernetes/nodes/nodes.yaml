@@ -23,6 +23,8 @@ metadata: {name: raftchaos-node}
 rules:
   # discover, and faults with `dependency`: see to which pods the addresses of a service lead.
   - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list]}
+  # The `service` probe: see why the kubelet has killed a container, or taken a pod out of its Services.
+  - {apiGroups: [""], resources: [events], verbs: [list]}
   # pod_kill deletes pods; pod_failure gives them other images.
   - {apiGroups: [""], resources: [pods], verbs: [get, delete, patch]}
   # scale: find who has made a pod, and say how many it is to have.
