@@ -17,13 +17,12 @@ def certainty_of(judgment: Judgment, seconds: Sequence[Second]) -> Certainty:
     is_suspicion = judgment.objection is not None and judgment.objection.cause not in PROOFS_OF_NO_RECOVERY
     if not is_suspicion or len(stopped) < len(judgment.damage):
         return Certainty.PROVEN
-    requests = [kind for kind in stopped if kind.role is LinkRole.CLIENTS and not kind.is_sent]
-    calls = [kind for kind in stopped if kind.role is not LinkRole.CLIENTS and kind.is_sent]
-    # A pool or a proxy passes on messages of the sizes that it gets.
-    only_passes_on = all(any(_have_common_size(call, request) for request in requests) for call in calls)
+    with_clients = [kind for kind in stopped if kind.role is LinkRole.CLIENTS]
+    with_servers = [kind for kind in stopped if kind.role is not LinkRole.CLIENTS]
+    only_passes_on = all(any(_is_passed_on(kind, other) for other in with_clients) for kind in with_servers)
     # Either end may have silenced a whole link, as a scheduler does that no longer gives its workers any jobs.
-    is_shown_to_serve = all(_is_in_use(request.port, seconds) for request in requests)
-    return Certainty.STARVED if requests and only_passes_on and is_shown_to_serve else Certainty.SUSPECTED
+    is_shown_to_serve = all(_is_in_use(kind.port, seconds) for kind in with_clients)
+    return Certainty.STARVED if with_clients and only_passes_on and is_shown_to_serve else Certainty.SUSPECTED
 
 
 def _is_in_use(port: int, seconds: Sequence[Second]) -> bool:
@@ -32,8 +31,10 @@ def _is_in_use(port: int, seconds: Sequence[Second]) -> bool:
     return 2 * sum(any(counts.is_sent for counts in link.messages) for link in links) > len(links)
 
 
-def _have_common_size(first: StoppedWork, second: StoppedWork) -> bool:
-    return max(first.first_size_class, second.first_size_class) <= min(first.last_size_class, second.last_size_class)
+def _is_passed_on(first: StoppedWork, second: StoppedWork) -> bool:
+    """Return whether the service sends one kind in the size in which it gets the other, as a pool or a proxy does."""
+    smallest = max(first.first_size_class, second.first_size_class)
+    return first.is_sent != second.is_sent and smallest <= min(first.last_size_class, second.last_size_class)
 
 
 def is_replaced(seconds: Sequence[Second], since_ms: int) -> bool:

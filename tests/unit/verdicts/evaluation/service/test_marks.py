@@ -1,6 +1,7 @@
 """Tests of how a probe reads and writes what the cluster remembers of a service."""
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.cluster.state.damage import Certainty, Defect, Dismissal, MissingProcesses, StoppedWork
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
@@ -13,6 +14,8 @@ from tests.support.service_records import activity, link
 REQUESTS = StoppedWork(LinkRole.CLIENTS, 6432, False, 20, 22)
 SAME_CALLS = StoppedWork(LinkRole.DEPENDENCY, 0, True, 21, 23)
 OTHER_CALLS = StoppedWork(LinkRole.DEPENDENCY, 0, True, 30, 32)
+REPLIES = replace(REQUESTS, is_sent=True)
+SAME_REPLIES = replace(SAME_CALLS, is_sent=False)
 SERVING = [Second(1000, activity(link((90,), (40,), role=LinkRole.CLIENTS, port=6432)))]
 
 
@@ -21,6 +24,8 @@ SERVING = [Second(1000, activity(link((90,), (40,), role=LinkRole.CLIENTS, port=
     [
         (ServiceCause.WORK_NOT_SEEN, (OTHER_CALLS,), Certainty.SUSPECTED),
         (ServiceCause.WORK_NOT_SEEN, (REQUESTS, SAME_CALLS), Certainty.STARVED),
+        (ServiceCause.WORK_NOT_SEEN, (REPLIES, SAME_REPLIES), Certainty.STARVED),
+        (ServiceCause.WORK_NOT_SEEN, (REQUESTS, SAME_REPLIES), Certainty.SUSPECTED),
         (ServiceCause.WORK_NOT_SEEN, (REQUESTS, SAME_CALLS, OTHER_CALLS), Certainty.SUSPECTED),
         (ServiceCause.WORK_NOT_SEEN, (OTHER_CALLS, MissingProcesses(2)), Certainty.PROVEN),
         (ServiceCause.TOO_FEW_REQUESTS, (OTHER_CALLS,), Certainty.SUSPECTED),
