@@ -39,7 +39,7 @@ lazy from raftchaos.client.messages.reverts import RevertConfirmation
 lazy from raftchaos.client.messages.suite_plans import SuitePlanView
 lazy from raftchaos.client.messages.suites import SuiteRuns, SuiteRunView, SuiteView
 lazy from raftchaos.common.errors import RaftchaosError
-lazy from raftchaos.common.schema.names import is_name
+lazy from raftchaos.common.schema.suite_names import is_suite_name
 lazy from raftchaos.common.schema.yaml_writer import as_yaml
 
 SUITE_ARGUMENT = click.argument("name", shell_complete=complete_suite)
@@ -64,7 +64,8 @@ _CELL_HEADER = """\
 def command() -> None:
     """Save a suite, which the cluster runs on its schedule, and read its result matrix.
 
-    NAME is the name of a suite, and RUN the ID of one of its runs. `raftchaos run FOLDER` starts such a run too.
+    NAME is the name of a suite, and RUN the ID of one of its runs. `raftchaos run FOLDER` starts such a run too. The
+    suite of a Kubernetes resource is called NAMESPACE/NAME.
     """
 
 
@@ -369,7 +370,7 @@ def delete(name: str, peers: str, output: str) -> None:
 
 def _read_suite_or_name(source: str, settings: Sequence[str]) -> dict[str, Any] | str:
     """Return the document of the suite at a path, or else the name of a saved suite."""
-    if is_name(source) and not Path(source).exists():
+    if is_suite_name(source) and not Path(source).exists():
         if settings:
             raise UsageError(f"--set applies to files, but there is no folder or file {source}")
         return source

@@ -14,7 +14,7 @@ from raftchaos.client.messages.cluster import ClusterStatus
 from raftchaos.client.transport import ATTEMPT_TIMEOUT_SECONDS, PREFIX, ApiRequest, Transport
 from raftchaos.common.errors import UsageError
 from raftchaos.common.schema.api_body import ApiRequestBody, ApiResponse
-from raftchaos.common.schema.names import is_name
+from raftchaos.common.schema.suite_names import is_suite_name, suite_stem
 
 Json = dict[str, Any]
 
@@ -32,8 +32,8 @@ def path_segment(name: str) -> str:
 
 
 def random_id(name: object) -> str:
-    """Return `name` followed by a hyphen and eight random hex digits. An invalid name is replaced by "task"."""
-    prefix = name if isinstance(name, str) and is_name(name) else "task"
+    """Return the name of an experiment or a suite with eight random hex digits. An invalid one becomes "task"."""
+    prefix = suite_stem(name) if isinstance(name, str) and is_suite_name(name) else "task"
     return f"{prefix}-{os.urandom(4).hex()}"
 
 

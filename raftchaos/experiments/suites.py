@@ -11,12 +11,12 @@ from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.records.record import Count, Record, pack
 from raftchaos.common.schema.api_body import ApiObject
+from raftchaos.common.schema.suite_names import SuiteName
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.schedules import SuiteSchedule
 from raftchaos.experiments.secrets import without_secrets
 from raftchaos.experiments.suite_plan import ServiceName, SuitePlan
 from raftchaos.faults.spec.traffic_access import Consent
-from raftchaos.probes.spec.resolved import BoundedName
 
 MAX_SUITE_EXPERIMENTS: Final = 300
 """The handwritten experiments of a suite: about as many as fit into one request, and into one entry of the log."""
@@ -37,7 +37,7 @@ class SystemPart(ApiObject, frozen=True):
 class ResolvedSuite(Record, frozen=True, omit_defaults=True):
     """A complete, self-contained suite that is ready to be run."""
 
-    name: BoundedName
+    name: SuiteName
     experiments: Annotated[tuple[ResolvedOrchestration, ...], Meta(max_length=MAX_SUITE_EXPERIMENTS)]
     """The handwritten experiments in the order of their files. Their names are unique."""
     description: str = ""
@@ -74,6 +74,13 @@ class ResolvedSuite(Record, frozen=True, omit_defaults=True):
         """Return the suite with a placeholder for each secret value. It can be shown, but not run."""
         return replace(self, experiments=tuple(map(without_secrets, self.experiments)))
 
+    def speaks_for(self, service: str) -> bool:
+        """Return whether the suite's exclusions of a service count beyond the suite, as in alerts and other suites.
+
+        Those of a Kubernetes user do so only in the namespace of the suite.
+        """
+        return not self.has_impersonation or service.startswith(f"{self.plan.namespace}/")
+
     def may_restart_after(self, experiment: str) -> bool:
         """Return whether there is a consent to restart a service that an experiment has left broken.
 
@@ -102,6 +109,11 @@ class SavedSuite(Record, frozen=True):
     def name(self) -> str:
         """The name of the suite."""
         return self.suite.name
+
+    def renamed(self, name: str) -> SavedSuite:
+        """Return the suite and its schedule under another name."""
+        schedule = None if self.schedule is None else replace(self.schedule, name=name)
+        return replace(self, suite=replace(self.suite, name=name), schedule=schedule)
 
     @property
     def digest(self) -> str:

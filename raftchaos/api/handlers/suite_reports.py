@@ -17,6 +17,7 @@ from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
 from raftchaos.common.http_server.fair_queue import WORKER_THREAD_BUDGET
 from raftchaos.common.identity.callers import caller_queue_class
+from raftchaos.common.schema.suite_names import suite_stem
 from raftchaos.reports.formats import FORMATS
 from raftchaos.suites.report.formats import render_suite_run
 from raftchaos.verdicts.assembly.task_views import find_task
@@ -49,7 +50,7 @@ async def matrix_report(context: Context, request: web.Request) -> web.StreamRes
     view = await compute_view(find_matrix_view, read.state, name, context.now_ms())
     if view is None:
         raise NotFound(f"the suite {name} has not run yet", hint=f"start it with `raftchaos suite start {name}`")
-    return await _report_response(context, read.state, view, form, name)
+    return await _report_response(context, read.state, view, form, suite_stem(name))
 
 
 def _requested_format(request: web.Request) -> str:

@@ -8,7 +8,6 @@ from typing import Final
 from raftchaos.cluster.state.seen_services import SeenLink, SeenService
 from raftchaos.common.schema.names import sanitize_name
 from raftchaos.experiments.cell_definition import CellDefinition
-from raftchaos.experiments.suite_plan import SuitePlan
 from raftchaos.experiments.suites import ResolvedSuite, SystemPart
 from raftchaos.faults.parameters.common_parameters import is_address
 from raftchaos.faults.results.service_map import ServiceMap
@@ -74,7 +73,7 @@ def find_untested(
     tested = listed_dependencies(suite, system)
     known = {(sanitize_name(part.service), part.dependency) for part in suite.known or ()}
     elsewhere = {
-        name for other in saved_suites if other.name != suite.name for name in _claimed_services(other.plan, system)
+        name for other in saved_suites if other.name != suite.name for name in _claimed_services(other, system)
     }
     untested = []
     for service in current_services(system, now_ms):
@@ -99,11 +98,12 @@ def find_untested(
     return untested
 
 
-def _claimed_services(plan: SuitePlan, system: SeenSystem) -> set[str]:
+def _claimed_services(suite: ResolvedSuite, system: SeenSystem) -> set[str]:
     """Return the full names of what a suite lists or protects."""
-    own_system = system.within(plan.namespace)
-    listed = {own_system.full_name(settings.name) for settings in plan.services or ()}
-    return listed.union(*map(own_system.all_names, plan.never))
+    own_system = system.within(suite.plan.namespace)
+    listed = {own_system.full_name(settings.name) for settings in suite.plan.services or ()}
+    protected = (full_name for name in suite.plan.never for full_name in own_system.all_names(name))
+    return listed.union(filter(suite.speaks_for, protected))
 
 
 def find_additions(

@@ -39,12 +39,19 @@ class SubmittedSuite(Record, frozen=True):
 def resolve_submitted_suite(source: str, document: object) -> SubmittedSuite:
     """Validate and resolve a parsed ChaosSuite, which error messages call `source`.
 
+    Its name may begin with its namespace, as in `shop/nightly`. No file can have such a name.
+
     Raises:
         InvalidDocument: The suite, one of its experiments, or the settings of one of its services are invalid.
         TooLarge: The document does not fit into an entry of the log.
     """
     check_size(len(msgspec.json.encode(document)), source)
-    saved = parse_suite(document, source)
+    match document:
+        case {"metadata": {"name": str(name), "namespace": str(namespace)} as metadata} if "/" in name:
+            bare_metadata = {**metadata, "name": name.removeprefix(f"{namespace}/")}
+            saved = parse_suite({**document, "metadata": bare_metadata}, source).renamed(name)
+        case _:
+            saved = parse_suite(document, source)
     check_settings(saved.suite, source)
     assert isinstance(document, dict)
     return SubmittedSuite(saved, tuple(document["spec"].get("savedExperiments") or ()))

@@ -15,18 +15,35 @@ MAX_CALLERS: Final = 10
 """Each instance of a watched caller costs a process on its node."""
 
 
-def find_callers(service: str, system: SeenSystem, listed: Collection[str], exclusions: Exclusions) -> list[Caller]:
-    """Return the nearest callers of a service, direct ones first. `listed` are the services that the suite tests."""
+def find_callers(
+    service: str,
+    system: SeenSystem,
+    listed: Collection[str],
+    exclusions: Exclusions,
+    namespaces: Collection[str] | None = None,
+) -> list[Caller]:
+    """Return the nearest callers of a service, direct ones first.
+
+    Args:
+        listed: The services that the suite tests.
+        namespaces: If given, only the workloads of these Kubernetes namespaces count as callers.
+    """
     callers: dict[str, Caller] = {}
     pending = deque([service])
     while pending and len(callers) < MAX_CALLERS:
         called = pending.popleft()
         for name in sorted(system.callers_of(called).difference(callers, [service])):
             seen = system.services.get(name)
-            if seen is not None and _is_part_of_system(seen, listed) and not exclusions.is_protected(name):
+            if seen is None or (namespaces is not None and not _is_workload_in(seen, namespaces)):
+                continue
+            if _is_part_of_system(seen, listed) and not exclusions.is_protected(name):
                 callers[name] = Caller(name, called)
                 pending.append(name)
     return list(callers.values())[:MAX_CALLERS]
+
+
+def _is_workload_in(service: SeenService, namespaces: Collection[str]) -> bool:
+    return service.kind is ServiceKind.WORKLOAD and service.name.partition("/")[0] in namespaces
 
 
 def _is_part_of_system(service: SeenService, listed: Collection[str]) -> bool:

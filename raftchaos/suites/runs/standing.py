@@ -10,7 +10,7 @@ from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import SuiteRun
 from raftchaos.experiments.cells import MatrixCell
 from raftchaos.experiments.suite_plan import event_of
-from raftchaos.experiments.suites import ResolvedSuite, SuiteCounts
+from raftchaos.experiments.suites import SuiteCounts
 from raftchaos.suites.planning.discovery_memory import SeenSystem
 from raftchaos.suites.planning.selection import Exclusions
 from raftchaos.suites.runs.comparison import with_current_comparison
@@ -80,15 +80,10 @@ def alerting_cells(state: ClusterState) -> Iterator[StoredCell]:
         is_excluded = any(
             each.excludes_cell(definition.service, definition.dependency, event)
             for suite, each in exclusions
-            if _speaks_for(suite, definition.service)
+            if suite.speaks_for(definition.service)
         )
         if not is_accepted.get(cell.key, is_excluded or definition.acceptance is not None):
             yield cell
-
-
-def _speaks_for(suite: ResolvedSuite, service: str) -> bool:
-    """Return whether a suite may silence a service's alerts. A Kubernetes resource may do so only in its namespace."""
-    return not suite.has_impersonation or service.startswith(f"{suite.plan.namespace}/")
 
 
 def _run_with_current_cells(state: ClusterState, name: str) -> SuiteRun | None:

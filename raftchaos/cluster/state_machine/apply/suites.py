@@ -15,6 +15,8 @@ from raftchaos.cluster.state_machine.apply.transaction import Transaction
 from raftchaos.common import limits
 from raftchaos.common.events import EventType
 from raftchaos.common.hints import InspectWith
+from raftchaos.common.records.record import pack
+from raftchaos.common.schema.suite_names import suite_stem
 from raftchaos.common.text import shorten_message
 from raftchaos.experiments.schedules import Firing, SuiteSchedule
 from raftchaos.experiments.suites import SavedSuite
@@ -24,7 +26,8 @@ def save_suite(transaction: Transaction, command: commands.SaveSuite) -> Command
     """Add or replace a suite. A suite of the same name keeps its firings and its suspension, and its runs follow."""
     caller = transaction.context.caller
     saved = replace(command.saved, saved_by=caller.name if caller else "")
-    existing = transaction.suites.get(saved.name)
+    former_name = command.former_name or saved.name
+    existing = transaction.suites.get(saved.name) or transaction.suites.get(former_name)
     if command.replaced_revision not in (None, None if existing is None else existing.revision):
         message = f"the suite {saved.name} was changed after you had read it"
         return results.refuse(results.CONFLICT, message, hint="read it again, and repeat your edit")
@@ -41,25 +44,39 @@ def save_suite(transaction: Transaction, command: commands.SaveSuite) -> Command
         schedule = replace(schedule, name=saved.name, firings=firings, suspended=schedule.suspended or stays_suspended)
         saved = replace(saved, schedule=schedules.rescheduled(transaction, schedule, schedule.next_due_ms, caller))
     extra_bytes = suite_space.max_saved_bytes(saved) - (suite_space.max_saved_bytes(existing) if existing else 0)
-    changed_runs = [] if transaction.context.is_before_0_6 else list(_changed_runs(transaction, saved))
+    changed_runs = [] if transaction.context.is_before_0_6 else list(_changed_runs(transaction, saved, former_name))
     extra_bytes += sum(run.reserved_bytes - transaction.suite_runs[run.id].reserved_bytes for run in changed_runs)
     if extra_bytes > admission.free_bytes(transaction.base):
         return results.refuse(
             results.REFUSED, f"the replicated state has no space for the suite ({extra_bytes} more bytes)"
         )
+    if former_name != saved.name:
+        _take_over(transaction, former_name, saved.name)
     transaction.suites.put(saved.name, saved)
     for run in changed_runs:
         transaction.suite_runs.put(run.id, run)
     return results.ok(suite=saved.name)
 
 
-def _changed_runs(transaction: Transaction, saved: SavedSuite) -> Iterator[SuiteRun]:
+def _take_over(transaction: Transaction, former_name: str, name: str) -> None:
+    """Drop the suite of a former name, and move its suspension and its finished runs to the new name."""
+    transaction.suites.drop(former_name)
+    if suspension := transaction.suspensions.get(suspension_key(WorkKind.SUITE, former_name)):
+        moved = replace(suspension, name=name)
+        transaction.suspensions.put(moved.key, moved)
+    growth_bytes = len(pack(name)) - len(pack(former_name))
+    for run in [run for run in transaction.finished_suite_runs.values() if run.name == former_name]:
+        reserved_bytes = run.reserved_bytes + max(growth_bytes, 0)
+        transaction.finished_suite_runs.put(run.id, replace(run, name=name, reserved_bytes=reserved_bytes))
+
+
+def _changed_runs(transaction: Transaction, saved: SavedSuite, former_name: str) -> Iterator[SuiteRun]:
     """Yield the unfinished runs that a save changes. A scheduled one gets a new owner, as its schedule does."""
     caller = transaction.context.caller
     for run in transaction.suite_runs.values():
         owned = replace(run, owner=caller.name, token_id=caller.token) if caller and run.is_scheduled else run
-        if run.name == saved.name and (run.suite != saved.suite or owned != run):
-            yield suite_runs.with_saved_suite(owned, saved.suite)
+        if run.name in (saved.name, former_name) and (run.suite != saved.suite or owned != run):
+            yield suite_runs.with_saved_suite(replace(owned, name=saved.name), saved.suite)
 
 
 def suspend_suite(transaction: Transaction, command: commands.SuspendSuite) -> CommandResult:
@@ -126,7 +143,8 @@ def _start_scheduled_run(
         return results.refuse(results.REFUSED, owner_problem)
     if unfinished_ids := [run.id for run in transaction.suite_runs.values() if run.name == saved.name]:
         return results.refuse(results.REFUSED, f"{unfinished_ids[0]} is unfinished")
-    command = commands.SubmitSuiteRun(schedules.scheduled_task_id(saved.name, schedule.next_due_ms), saved.suite)
+    run_id = schedules.scheduled_task_id(suite_stem(saved.name), schedule.next_due_ms)
+    command = commands.SubmitSuiteRun(run_id, saved.suite)
     return suite_runs.submit_suite_run(transaction, command, suite_runs.ScheduledStart(schedule, start_ms))
 
 

@@ -8,8 +8,10 @@ import json
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.cluster.secrets import state_without_secrets
+from raftchaos.cluster.state_machine.commands import SaveSuite
 from raftchaos.cluster.state_machine.invariants import check
 from raftchaos.cluster.state_machine.machine import ReplicatedState
 from raftchaos.common.network.http_client import http_session
@@ -20,9 +22,12 @@ from raftchaos.peer.conversion.upgrade_check import logged_commands
 from raftchaos.peer.recovery.initial_state import prepare_restored_state
 from raftchaos.peer.recovery.offline import read_backup
 from raftchaos.raft.storage.wal import read_journal
+from raftchaos.suites.report.run_view import run_rows
+from raftchaos.suites.runs.standing import standing_counts
 from raftchaos.verdicts.task_records.task_history import TaskRecord
 from tests.support.api.plain_http import API
 from tests.support.api_servers import served
+from tests.support.core.suite_cluster import SuiteCluster
 from tests.support.earlier_directories import DATA, known_part, releases_with
 from tests.support.fakes.fake_peer import ServedPeers
 
@@ -102,6 +107,22 @@ def test_a_restore_stops_the_runs_and_names_the_missing_secrets(release: str) ->
     assert check(machine.state) == []
     stop_reasons = {run.id: run.stop_reason for run in machine.state.suite_runs.values()}
     assert stop_reasons == {"unfinished": "restored", "queued": "restored"}
+
+
+@pytest.mark.parametrize("kind", ["log", "snapshot"])
+def test_a_suite_keeps_its_runs_and_results_under_a_name_with_a_namespace(release: str, kind: str) -> None:
+    before = load(release, kind).state
+    cluster = SuiteCluster()
+    cluster.machine.state = before
+    cluster.term = before.term
+    assert any(run.name in before.suites for run in before.finished_suite_runs.values())
+    for name, saved in before.suites.items():
+        cluster.must(SaveSuite(saved.renamed(f"shop/{name}"), former_name=name))
+    assert list(cluster.state.suites) == [f"shop/{name}" for name in before.suites]
+    for name in before.suites:
+        rows = run_rows(cluster.state, f"shop/{name}")
+        assert tuple(replace(row, suite=name) for row in rows) == run_rows(before, name)
+        assert standing_counts(cluster.state, f"shop/{name}", 0) == standing_counts(before, name, 0)
 
 
 def test_the_reports_and_the_residence_are_readable(release: str) -> None:

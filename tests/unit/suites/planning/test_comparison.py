@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.schema.api_body import MissingNode
 from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.suites import ResolvedSuite, SystemPart
@@ -65,6 +66,13 @@ def test_a_service_of_another_suite_is_not_missed_but_a_link_of_an_own_one_is(ot
     system = seen_system(map_of_links(*GROWN))
     assert find_untested(suite, system, NOW_MS, [suite_with("other", **other)]) == [SystemPart("shop", "payments")]
     assert SystemPart("mail") in find_untested(suite, system, NOW_MS, [suite_with(**other)])
+
+
+def test_a_kubernetes_user_cannot_hide_an_untested_service_of_another_namespace() -> None:
+    system = seen_system(map_of_links("shop/web shop/db", "shop/cart shop/db", "bank/api bank/db"))
+    tenant = suite_with("tenant", services=listing("shop/web shop/db"), never=["shop/cart", "bank/api"])
+    tenant = replace(tenant, plan=replace(tenant.plan, namespace="shop"), impersonation=Impersonation("bob"))
+    assert find_untested(suite_with(services={}), system, NOW_MS, [tenant]) == [SystemPart("bank/api")]
 
 
 def test_additions_keep_the_name_that_the_suite_uses_and_spare_what_it_excludes() -> None:

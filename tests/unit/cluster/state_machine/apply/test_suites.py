@@ -226,3 +226,28 @@ def test_the_run_of_a_deleted_suite_goes_on(cluster: SuiteCluster) -> None:
     assert not cluster.state.suites
     assert_refused(cluster.do(c.DropSuite("weekly")), "not-found")
     assert cluster.wait().counts.passed == 1
+
+
+def test_a_suite_takes_over_the_schedule_and_the_runs_of_its_former_name(cluster: SuiteCluster) -> None:
+    name = f"{'n' * 63}/{'s' * 63}"
+    save(cluster, suite_of(SLOW))
+    cluster.complete(suite_of(SLOW), "finished")
+    cluster.must(c.StartSavedSuite("unfinished", "weekly"))
+    cluster.must(c.SuspendSuite("weekly", True, 0))
+    renamed = cluster.state.suites["weekly"].renamed(name)
+    renamed = replace(renamed, schedule=replace(renamed.schedule, suspended=False))
+    before = cluster.state
+    assert_refused(cluster.do(c.SaveSuite(renamed, replaced_revision=7, former_name="weekly")), "conflict")
+    assert (cluster.state.suites, cluster.state.finished_suite_runs) == (before.suites, before.finished_suite_runs)
+
+    for _ in range(2):
+        cluster.must(c.SaveSuite(renamed, former_name="weekly"))
+    assert list(cluster.state.suites) == [name]
+    assert cluster.state.suites[name].schedule.suspended
+    view = cluster.wait("unfinished")
+    assert (view.suite, view.exit_code, [run.id for run in view.earlier_runs]) == (name, 0, ["finished"])
+
+    cluster.must(c.SuspendSuite(name, False, cluster.now_ms))
+    fired = cluster.must(c.FireSuite(1, name, cluster.now_ms, cluster.now_ms + WEEK_MS, cluster.now_ms))
+    assert cluster.wait(fired["suiteRun"]).exit_code == 0
+    assert snapshot.unpack(cluster.machine.snapshot()).state.suites == cluster.state.suites
