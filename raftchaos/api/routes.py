@@ -71,6 +71,10 @@ _STATUS_QUERY: Final = {
     f"{limits.HEALTH_REPORTS_TIMEOUT:g} s; `unsafeReasons` then leaves those out",
     **_CONSISTENCY_QUERY,
 }
+_MATRIX_QUERY: Final = {
+    "beforeFirstRun": "true: a suite that has not run has a matrix too, whose run has no id",
+    **_CONSISTENCY_QUERY,
+}
 _SUITE_RUNS_QUERY: Final = {"suite": "only the runs of the suite with this name", **_CONSISTENCY_QUERY}
 _SUITE_REPORT_QUERY: Final = {"format": "html (default), markdown, junit or json", **_CONSISTENCY_QUERY}
 _SUITE_PLAN_QUERY: Final = {"cell": "also return the experiment of the cell with this name", **_CONSISTENCY_QUERY}
@@ -213,7 +217,7 @@ ROUTES: Final[tuple[Route, ...]] = (
         suite_types.SuiteDocument,
         query=_CONSISTENCY_QUERY,
     ),
-    _api("GET", "/suites/{name}/matrix", Role.VIEWER, suites.matrix, suite_types.SuiteMatrix, query=_CONSISTENCY_QUERY),
+    _api("GET", "/suites/{name}/matrix", Role.VIEWER, suites.matrix, suite_types.SuiteMatrix, query=_MATRIX_QUERY),
     _api(
         "GET",
         "/suites/{name}/report",

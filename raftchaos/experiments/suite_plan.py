@@ -138,3 +138,5 @@ class SuitePlan(Record, frozen=True, omit_defaults=True):
     max_result_age_days: Count = DEFAULT_MAX_RESULT_AGE_DAYS
     namespace: str = ""
     """The `metadata.namespace` of the suite, which its planned experiments get too."""
+    watched_namespaces: tuple[str, ...] | None = None
+    """The only namespaces in which callers are watched, if the suite is that of a confined Kubernetes user."""

@@ -36,17 +36,18 @@ from raftchaos.client.messages.suites import (
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import SuiteRunOptions
 from raftchaos.cluster.state_machine import commands
-from raftchaos.common.errors import Conflict, NotFound
+from raftchaos.common.errors import Conflict, NotFound, UsageError
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.identity.callers import CALLER
 from raftchaos.common.schema.api_body import EmptyBody
+from raftchaos.common.schema.suite_names import suite_stem
 from raftchaos.experiments.schedules import SuiteSchedule
 from raftchaos.experiments.spec.cron import next_due_ms
 from raftchaos.experiments.suites import ResolvedSuite, SavedSuite, SuiteCounts, SystemPart
 from raftchaos.experiments.validation.suite_plan import suite_document
 from raftchaos.suites.report.run_view import matrix_view, run_rows, run_view
 from raftchaos.suites.runs.entries import cells_of_suite
-from raftchaos.suites.runs.standing import standing_counts
+from raftchaos.suites.runs.standing import standing_counts, standing_matrix
 
 _LISTING_MAX_AGE_MS: Final = 60_000
 """Only the age of a result, which is limited in days, can change a listing while the state stays the same."""
@@ -87,7 +88,10 @@ async def document(context: Context, request: web.Request) -> web.StreamResponse
 async def matrix(context: Context, request: web.Request) -> web.StreamResponse:
     """Return the latest result of each cell that a suite has now."""
     read = await read_state(context, request)
-    view = await compute_view(find_matrix_view, read.state, request.match_info["name"], context.now_ms())
+    name = request.match_info["name"]
+    view = await compute_view(find_matrix_view, read.state, name, context.now_ms())
+    if view is None and request.query.get("beforeFirstRun") == "true":
+        view = await compute_view(_matrix_before_first_run, read.state, name, context.now_ms())
     return json_response(SuiteMatrix(matrix=view, **read.envelope))
 
 
@@ -108,7 +112,7 @@ async def save(context: Context, request: web.Request) -> web.StreamResponse:
     if saved.schedule is not None:
         due_ms = next_due_ms(saved.schedule.timing, context.now_ms(), saved.name)
         saved = replace(saved, schedule=replace(saved.schedule, next_due_ms=due_ms))
-    await await_write(context, context.services.execute(commands.SaveSuite(saved, read_revision)))
+    await await_write(context, context.services.execute(commands.SaveSuite(saved, read_revision, body.former_name)))
     return await _suite_response(context, saved.name, status=201)
 
 
@@ -195,8 +199,13 @@ def find_matrix_view(state: ClusterState, name: str, now_ms: int) -> SuiteRunVie
     return view
 
 
+def _matrix_before_first_run(state: ClusterState, name: str, now_ms: int) -> SuiteRunView | None:
+    standing = standing_matrix(state, name, now_ms)
+    return None if standing is None else replace(run_view(state, standing.run, now_ms), progress=None)
+
+
 def _run_id(body: StartSuiteBody, suite_name: str) -> str:
-    return validate_task_id(body.id) if body.id else f"{suite_name}-{secrets.token_hex(4)}"
+    return validate_task_id(body.id) if body.id else f"{suite_stem(suite_name)}-{secrets.token_hex(4)}"
 
 
 def _options(body: StartSuiteBody) -> SuiteRunOptions:
@@ -232,10 +241,13 @@ async def _run_response(context: Context, run_id: str, *, status: int = 200) -> 
 
 def _check_replacement(existing: SavedSuite | None, new: SavedSuite, body: SaveSuiteBody) -> None:
     """Raise `Conflict` unless a request may replace what is saved. A repeated request finds its own suite."""
+    if body.former_name is not None and (body.impersonation is None or "/" not in new.name):
+        raise UsageError("only the suite of a Kubernetes resource can have `formerName`")
     current_digest = None if existing is None else existing.digest
     if current_digest == new.digest:
         return
-    if existing is not None and existing.suite.has_impersonation and body.impersonation is None:
+    is_of_resource = "/" in new.name or (existing is not None and existing.suite.has_impersonation)
+    if is_of_resource and body.impersonation is None:
         # The resource would no longer say what runs, and its author's choices would run with the caller's rights.
         raise Conflict(
             f"the suite {new.name} belongs to a ChaosSuite resource in Kubernetes",

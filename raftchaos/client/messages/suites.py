@@ -7,6 +7,7 @@ from msgspec import Meta
 from raftchaos.client.messages.schedules import FiringView
 from raftchaos.client.messages.suite_plans import ChaosSuiteDocument
 from raftchaos.client.messages.suite_summary import SuiteSummary
+from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Reason
 from raftchaos.experiments.cells import MatrixCell, RestartEffect
@@ -35,6 +36,10 @@ class SaveSuiteBody(ApiRequestBody, frozen=True):
     """Whether the suite replaces a different one of the same name. Otherwise, that is a conflict."""
     replaced_digest: Annotated[str | None, Meta(description="the digest of a suite")] = None
     """The digest of the suite that the caller has read and edited. Any other saved suite, or none, is a conflict."""
+    former_name: Annotated[
+        Annotated[str, Meta(max_length=limits.MAX_NAME_LENGTH)] | None, Meta(description="the name of a suite")
+    ] = None
+    """An earlier name of a Kubernetes resource's suite, whose schedule and runs it takes over."""
 
 
 class StartSuiteBody(ApiRequestBody, frozen=True, kw_only=True):

@@ -73,7 +73,7 @@ def plan_service(
         other_dependencies=frozenset({*links, *listed}.difference(tested)),
         restart_command=_restart_command(settings, name),
         namespace=suite.namespace,
-        callers=find_callers(name, system, listed_services, exclusions),
+        callers=find_callers(name, system, listed_services, exclusions, suite.watched_namespaces),
         restartable_others=frozenset(filter(exclusions.may_restart, bound_services - {name})),
     )
 
