@@ -75,9 +75,8 @@ def keep_reconnecting(names: str) -> str:
 def resume_work(names: str) -> str:
     """Return the fix for a service that is connected again, but no longer does its work."""
     return (
-        f"After each reconnection to {names}, create again what a restart loses, subscribe again and restart the "
-        "consumers. Check that no error ends the thread or task that does the work, and that each new connection looks "
-        "up the address again."
+        f"Make the loop that takes jobs or messages survive an error from {names}: catch the error, connect again, "
+        "and go on."
     )
 
 
@@ -167,10 +166,22 @@ def discard_read_only_connections(names: str) -> str:
 
 def resolve_again(names: str) -> str:
     """Return the fix for a client that keeps an address after the name has moved."""
-    return (
-        f"If the client caches the address of {names}, let that cache expire. In nginx, use `resolver` with a variable "
-        "in `proxy_pass`, and in the JVM, lower `networkaddress.cache.ttl`."
-    )
+    return f"Look up the name of {names} for each new connection, instead of keeping its address."
+
+
+def try_other_instance() -> str:
+    """Return the fix for a load balancer that waits for an instance which is cut off."""
+    return "Give the load balancer a short timeout for connecting, and let it try another instance when that expires."
+
+
+def add_bulkhead(names: str) -> str:
+    """Return the fix for a service whose calls to one dependency hold up all of its requests."""
+    return f"Limit how many threads or connections may wait for {names} at once, and fail further calls immediately."
+
+
+def close_old_client(names: str) -> str:
+    """Return the fix for a service that holds more after each outage."""
+    return f"Close the old pool or client for {names} before opening a new one, or create it only once."
 
 
 def add_fallback(names: str) -> str:

@@ -3,7 +3,7 @@
 from enum import StrEnum
 
 from raftchaos.common.schema.api_body import ApiObject
-from raftchaos.experiments.cells import CellPosition, CellStatus, Harm
+from raftchaos.experiments.cells import CellPosition, CellStatus, Harm, WeaknessCause
 from raftchaos.experiments.probe_summaries import RequestCounts
 
 
@@ -51,9 +51,63 @@ class RankedFailure(ApiObject, frozen=True, kw_only=True):
     """Whether the cell had passed before."""
     is_accepted: bool
     text: str
-    """What happened, beginning with the cell's label."""
+    """What happened, in sentences."""
     fix: str
     """What to do about it, in sentences. Code is between backticks."""
+
+
+class Weakness(ApiObject, frozen=True, kw_only=True):
+    """The failed cells that share a cause. The sentences are on the worst of them, and have code between backticks."""
+
+    cause: WeaknessCause
+    service: str
+    """The service that needs the fix. It may be a caller of the tested one."""
+    harm: Harm
+    experiments: tuple[str, ...]
+    """The cells, the worst first."""
+    is_new: bool
+    """Whether any of the cells had passed before."""
+    is_accepted: bool
+    title: str
+    """The harm and its event, without a full stop, such as "Jobs stop after a 3 s outage of redis"."""
+    action: str
+    """What the test did."""
+    impact: str
+    """What the users met."""
+    evidence: str
+    urgent_step: str | None
+    """What to do at once, if the service may still be broken."""
+    fix: str
+    other_causes: tuple[str, ...]
+    """What else may be wrong, if the fix does not help."""
+
+
+class LinkStatus(StrEnum):
+    """The worst result of a link's cells. The most urgent status comes first."""
+
+    FAILED = "failed"
+    WEAKER = "weaker"
+    ACCEPTED = "accepted"
+    PARTLY_TESTED = "partlyTested"
+    """No cell has failed, but some are inconclusive, outdated or have not run."""
+    UNTESTED = "untested"
+    GONE = "gone"
+    PASSED = "passed"
+    """Every cell that applies has passed."""
+
+
+class LinkResult(ApiObject, frozen=True, kw_only=True):
+    """A line on the map of the services."""
+
+    service: str
+    dependency: str | None
+    """Null for the cells of the service's own instances, and for an untested service."""
+    status: LinkStatus
+    passed: int
+    failed: int
+    """It includes the accepted failures."""
+    total: int
+    """The number of cells that apply."""
 
 
 class LabeledCell(ApiObject, frozen=True, kw_only=True):
@@ -75,6 +129,12 @@ class SuiteSummary(ApiObject, frozen=True, kw_only=True):
     changes: tuple[CellChange, ...]
     """Sorted by their kind."""
     failures: tuple[RankedFailure, ...]
-    """Sorted by their harm, and then by their failed and late requests. The accepted ones come last."""
+    """In the order of their weaknesses."""
     cells: tuple[LabeledCell, ...]
     """All cells, in the order of the suite."""
+    headline: str = ""
+    """One or two sentences on what the users would suffer, and on what has become weaker or stronger."""
+    weaknesses: tuple[Weakness, ...] = ()
+    """The worst for the users comes first, and the accepted ones come last."""
+    links: tuple[LinkResult, ...] = ()
+    """Sorted by their status."""

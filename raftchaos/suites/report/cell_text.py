@@ -4,6 +4,7 @@ from typing import assert_never
 
 from msgspec.structs import asdict, replace
 
+from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import CellFinding, MatrixCell, RestartEffect
 from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, FaultMissedService
 from raftchaos.experiments.reasons.steady_state import FaultsSurvived
@@ -15,6 +16,7 @@ from raftchaos.suites.judging.judged_cell import (
     ObservedCause,
     OtherTasksCause,
 )
+from raftchaos.suites.report.weaknesses import seen_cause
 from raftchaos.verdicts.assembly.task_views import reason_view
 from raftchaos.verdicts.report.diagnosis_text import describe_diagnosis
 from raftchaos.verdicts.wording.explanations import VerdictFacts, describe_verdict
@@ -38,6 +40,7 @@ def with_words(cell: MatrixCell, grounds: Grounds | None) -> MatrixCell:
         cell,
         explanation=_explanation(grounds, cell.finding),
         advice=_advice(grounds),
+        cause=seen_cause(grounds.cause) if grounds.verdict is Verdict.FAILED else None,
         inapplicable_step=next((describe(reason, plain=True) for reason in left_out_steps), None),
     )
 

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
+from raftchaos.client.messages.suite_summary import RankedFailure
 from raftchaos.client.messages.suites import OtherExperiment, SuiteRunView
 from raftchaos.cluster.state.unconfirmed import left_behind
 from raftchaos.common.errors import RevertFailed
@@ -33,10 +34,16 @@ def run_suites(view: SuiteRunView, reports: Sequence[TaskReport]) -> list[Suite]
     reports_by_task = {report.task.id: report for report in reports}
     other_suites = [_other_suite(other, reports_by_task.get(other.task or "")) for other in view.other_experiments]
     cells_at = Counter(cell.position for cell in view.cells)
-    messages = [_message(cell, is_planned=view.covers_system) for cell in view.cells]
+    failures = {failure.experiment: failure for failure in view.summary.failures}
+    cells_by_name = {cell.experiment: cell for cell in view.cells}
+    cells = [
+        *(cells_by_name[name] for name in failures if name in cells_by_name),
+        *(cell for cell in view.cells if cell.harm is None),
+    ]
+    messages = [_message(cell, failures.get(cell.experiment), is_planned=view.covers_system) for cell in cells]
     cases = [
         _cell_case(cell, message, reports_by_task.get(cell.task or ""), has_twin=cells_at[cell.position] > 1)
-        for cell, message in zip(view.cells, messages, strict=True)
+        for cell, message in zip(cells, messages, strict=True)
     ]
     gap_status = Status.ERROR if view.covers_system else Status.SKIPPED
     cases += [
@@ -49,6 +56,7 @@ def run_suites(view: SuiteRunView, reports: Sequence[TaskReport]) -> list[Suite]
 
     summary_lines = [
         summary_text.run_headline(view),
+        summary_text.headline(view.counts),
         *summary_text.run_notes(view),
         *summary_text.describe_gaps(view),
     ]
@@ -63,7 +71,7 @@ def run_suites(view: SuiteRunView, reports: Sequence[TaskReport]) -> list[Suite]
         cases=cases,
         seconds=sum(case.seconds for case in cases),
         started_ms=view.submitted_ms,
-        output_lines=[*summary_lines, *_output_lines(view, messages)],
+        output_lines=[*summary_lines, *_output_lines(view, cells, messages)],
     )
     return [table_suite, *other_suites]
 
@@ -87,9 +95,13 @@ def _status(cell: MatrixCell) -> Status:
     return Status.SKIPPED if cell.is_carried_over else _STATUSES[cell.status]
 
 
-def _message(cell: MatrixCell, *, is_planned: bool) -> str:
-    remark = matrix_text.remark_on(cell, is_planned=is_planned)
-    message = describe_outcome(cell) if remark is None else f"{remark.text} {remark.advice}"
+def _message(cell: MatrixCell, failure: RankedFailure | None, *, is_planned: bool) -> str:
+    if failure is not None:
+        message = f"{failure.text} Fix: {failure.fix}"
+    elif remark := matrix_text.remark_on(cell, is_planned=is_planned):
+        message = f"{remark.text} {remark.advice}"
+    else:
+        message = describe_outcome(cell)
     if cell.is_carried_over:
         message = f"not tested in this run; {message}"
     if cell.error is not None:
@@ -108,8 +120,8 @@ def _other_suite(other: OtherExperiment, report: TaskReport | None) -> Suite:
     return Suite(name=other.experiment, cases=[Case("verdict", "experiment", result)])
 
 
-def _output_lines(view: SuiteRunView, messages: Sequence[str]) -> list[str]:
-    subjects = (matrix_text.cell_subject(cell.position) for cell in view.cells)
+def _output_lines(view: SuiteRunView, cells: Sequence[MatrixCell], messages: Sequence[str]) -> list[str]:
+    subjects = (matrix_text.cell_subject(cell.position) for cell in cells)
     return [
         *filter(None, [summary_text.describe_trend(view.summary.trend)]),
         *map(summary_text.change_line, view.summary.changes),

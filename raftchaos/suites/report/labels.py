@@ -5,8 +5,12 @@ from datetime import UTC, datetime
 from typing import Final
 
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import CellOutcome, CellStatus, Harm, MatrixCell, PastResult
+from raftchaos.experiments.cells import CellOutcome, CellPosition, CellStatus, FaultKind, Harm, MatrixCell, PastResult
+from raftchaos.experiments.suite_plan import EVENTS_OF_FAULTS
 
+EVENT_LABELS: Final = {FaultKind(fault): event.value for fault, event in EVENTS_OF_FAULTS.items()}
+CUT_OFF_LABEL: Final = "cut off"
+"""The event at a service's own instance. Its position has the fault of the long outage, which it does not resemble."""
 ACCEPTED_MARK: Final = "~"
 CHANGED_MARK: Final = "*"
 FAILED_MARK: Final = "✗"
@@ -34,6 +38,12 @@ _HARM_LABELS: Final = {
     Harm.LEAKED: "leaked",
     Harm.OTHER: "failed",
 }
+
+
+def event_label(position: CellPosition) -> str:
+    """Return the name of a cell's column."""
+    is_cut_off = position.dependency is None and position.fault is FaultKind.DOWN
+    return CUT_OFF_LABEL if is_cut_off else EVENT_LABELS[position.fault]
 
 
 def cell_label(cell: MatrixCell) -> str:

@@ -2,61 +2,45 @@
 
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
-from typing import Final, NamedTuple, assert_never
+from typing import Final, NamedTuple
 
 from raftchaos.common.text import format_names
-from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import (
     CellFinding,
-    CellOutcome,
     CellPosition,
     CellStatus,
-    FaultKind,
-    Harm,
     MatrixCell,
     RestartEffect,
 )
-from raftchaos.experiments.suite_plan import EVENTS_OF_FAULTS, CellEvent
+from raftchaos.experiments.suite_plan import CellEvent
 from raftchaos.reports import fixes
 from raftchaos.reports.text import count_of
 from raftchaos.suites.report.history_text import status_notes
-from raftchaos.suites.report.labels import CHANGED_MARK, cell_label, describe_age, on_one_line, outcome_words
+from raftchaos.suites.report.labels import (
+    CHANGED_MARK,
+    CUT_OFF_LABEL,
+    EVENT_LABELS,
+    cell_label,
+    describe_age,
+    event_label,
+    on_one_line,
+    outcome_words,
+)
+from raftchaos.suites.report.weakness_fixes import urgent_step
 from raftchaos.verdicts.wording.service_sentences import describe_requests
 
 TITLE: Final = "Dependencies against faults"
-EVENT_LABELS: Final = {FaultKind(fault): event.value for fault, event in EVENTS_OF_FAULTS.items()}
 NO_EXPERIMENT: Final = "-"
 """The label of an event that `init` or the user has left out."""
 _MAX_WAITING_ROWS: Final = 12
 """If more rows than this have nothing but "not run", they would hide the results, so a note counts them."""
 _INSTANCE_LABEL: Final = CellEvent.ONE_INSTANCE.value
-_CUT_OFF_LABEL: Final = "cut off"
-"""The event at a service's own instance. Its position has the fault of the long outage, which it does not resemble."""
-_FAILOVER_ADVICE: Final = (
-    "Give the load balancer a short timeout for connecting, and let it try another instance. In nginx, these are "
-    "`proxy_connect_timeout` and `proxy_next_upstream`."
-)
-_RESUME_ADVICE: Final = (
-    "it has to replace broken connections, and no loop that does its work may end or hang at an error."
-)
 _EXPLANATIONS: Final[Mapping[CellFinding | None, str]] = {
     CellFinding.SLOW_FAILOVER: "checks failed or were too slow, although other instances were running",
     CellFinding.NO_OPEN_CONNECTION: "no connection was open when the failover began",
     CellFinding.NOT_OBSERVED: "all checks passed, but nothing shows that their requests met the fault",
 }
 """The explanations of the findings that the experiment's own verdict does not mention."""
-_HARM_EXPLANATIONS: Final[Mapping[Harm | None, str]] = {
-    Harm.STAYED_BROKEN: "the service was still unhealthy when the experiment ended",
-    Harm.LOST_WRITES: "confirmed writes were lost, duplicated or reordered",
-    Harm.STUCK_UNDER_FAULT: "the service stayed unhealthy until the fault was reverted",
-    Harm.CRASHED: "a process of the service exited",
-    Harm.RECOVERED_LATE: "the service was healthy again only after the time limit",
-    Harm.OTHER_ROUTES: "requests that do not need the dependency failed or were late",
-    Harm.HUNG: "requests got no response",
-    Harm.LEAKED: "the service held more connections, threads or descriptors after each outage",
-    Harm.OTHER: "the service broke a condition of its experiment",
-}
-"""The explanations of failures whose grounds the cluster no longer has."""
 
 
 class Remark(NamedTuple):
@@ -89,7 +73,7 @@ def build_table(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> Mat
     hidden = waiting if len(waiting) > _MAX_WAITING_ROWS else set()
     subjects -= hidden
     present_events = {event_label(cell.position) for cell in cells}
-    events = [event for event in (*EVENT_LABELS.values(), _CUT_OFF_LABEL) if event in present_events]
+    events = [event for event in (*EVENT_LABELS.values(), CUT_OFF_LABEL) if event in present_events]
     cells_at = defaultdict(list)
     for cell in cells:
         cells_at[cell.position.service, cell.position.dependency, event_label(cell.position)].append(cell)
@@ -112,17 +96,11 @@ def _is_waiting(cell: MatrixCell) -> bool:
     return cell.status is CellStatus.NOT_RUN and cell.error is None and cell.blocked_by is None
 
 
-def event_label(position: CellPosition) -> str:
-    """Return the name of a cell's column."""
-    is_cut_off = position.dependency is None and position.fault is FaultKind.DOWN
-    return _CUT_OFF_LABEL if is_cut_off else EVENT_LABELS[position.fault]
-
-
 def _place_label(cells: Sequence[MatrixCell], dependency: str | None, event: str) -> str:
     """Return the text at a place in the table. It is blank where no experiment is to be expected."""
     if cells:
         return "; ".join(map(cell_label, cells))
-    return "" if dependency is None or event == _CUT_OFF_LABEL else NO_EXPERIMENT
+    return "" if dependency is None or event == CUT_OFF_LABEL else NO_EXPERIMENT
 
 
 def _row_name(service: str, dependency: str | None) -> str:
@@ -178,29 +156,26 @@ def _notes(cells: Sequence[MatrixCell], *, has_gaps: bool, is_planned: bool) -> 
 
 
 def remarks(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> list[Remark]:
-    """Return a remark on each cell that calls for action, beginning with the failures."""
-    ordered_cells = sorted(cells, key=lambda cell: cell.verdict is not Verdict.FAILED)
-    return [remark for cell in ordered_cells if (remark := remark_on(cell, is_planned=is_planned))]
+    """Return a remark on each cell that calls for action, although it has not failed."""
+    return [remark for cell in cells if (remark := remark_on(cell, is_planned=is_planned))]
 
 
 def remark_on(cell: MatrixCell, *, is_planned: bool = False) -> Remark | None:
-    """Return what happened in a cell and what to do, or None if it calls for no action.
+    """Return what happened in a cell and what to do, or None if it calls for no action or belongs to a weakness.
 
     The text begins with the outcome. The table may wrap that, but here it shares a line with the cell's subject.
     """
-    advice = (_advice_for_suite_file(cell) if is_planned else None) or _advice(cell)
-    if advice is None or cell.status is CellStatus.OUTDATED:
+    if cell.harm is not None or cell.status is CellStatus.OUTDATED:
         return None
-    if cell.position.fault is FaultKind.NEW_ADDRESS and cell.outcome is CellOutcome.NOT_RECOVERED:
-        advice += f" {fixes.resolve_again(cell.position.dependency or 'the dependency')}"
-    explanation = _EXPLANATIONS.get(cell.finding, cell.explanation) or _HARM_EXPLANATIONS.get(cell.harm)
+    advice = (_advice_for_suite_file(cell) if is_planned else None) or _advice(cell)
+    if advice is None:
+        return None
+    explanation = _EXPLANATIONS.get(cell.finding, cell.explanation)
     outcome = f"{outcome_words(cell)} ({describe_age(cell)})" if cell.is_carried_over else outcome_words(cell)
     if explanation is not None:
         outcome += f": {explanation}"
-    # Good responses of the tested service say nothing about the background work of a caller.
-    is_broken = cell.outcome is CellOutcome.NOT_RECOVERED and cell.blamed_caller is None
     caller = None if cell.counted_at == cell.position.service else cell.counted_at
-    requests = describe_requests(cell.requests, is_broken=is_broken, are_own=cell.are_own_requests, caller=caller)
+    requests = describe_requests(cell.requests, is_broken=False, are_own=cell.are_own_requests, caller=caller)
     sentences = (f"{outcome}.", _describe_blame(cell), requests)
     return Remark(cell_subject(cell.position), " ".join(filter(None, sentences)), advice)
 
@@ -211,8 +186,6 @@ def _describe_blame(cell: MatrixCell) -> str | None:
     match cell.restart_effect:
         case RestartEffect.CURED:
             return f"{service} stayed broken until it was restarted."
-        case RestartEffect.WORK_RETURNED:
-            return f"The work of {service} returned only after it was restarted."
         case RestartEffect.WORK_NOT_BACK:
             return f"{service} is well after a restart, which has not brought back the missing traffic."
         case RestartEffect.STILL_HARMED:
@@ -221,27 +194,6 @@ def _describe_blame(cell: MatrixCell) -> str | None:
             return f"The evidence points to {service}, which depends on {cell.position.service}."
         case _:
             return None
-
-
-def _advise_on_repair(cell: MatrixCell) -> str | None:
-    """Return what has to be done at once for a service that has stayed broken, or None if a restart has done that."""
-    service = cell.blamed_service
-    if not cell.is_service_broken:
-        return None
-    if cell.restart_effect is not None:
-        return f"Check {service} and its callers {'if nobody has since' if cell.is_carried_over else 'now'}."
-    place = f" on {format_names(cell.nodes)}" if cell.nodes and cell.blamed_caller is None else ""
-    return f"Restart {service}{place} {'if nobody has since' if cell.is_carried_over else 'now'}."
-
-
-def _advise_on_lasting_fix(cell: MatrixCell) -> str:
-    """Return what to change in the service that has stayed broken. The task's advice does not know of any restart."""
-    dependency = cell.position.dependency or "each dependency"
-    if cell.blamed_caller is not None:
-        return f"Make {cell.blamed_caller} go on by itself after its calls have failed: {_RESUME_ADVICE}"
-    if cell.restart_effect is RestartEffect.WORK_RETURNED:
-        return fixes.resume_work(dependency)
-    return cell.advice or fixes.restore_state(dependency)
 
 
 def _advise_on_suspicion(cell: MatrixCell) -> str:
@@ -254,9 +206,6 @@ def _advice_for_suite_file(cell: MatrixCell) -> str | None:
     """Return the advice for a planned cell, where that for any other would be to change its experiment's file."""
     service = cell.position.service
     match cell.finding:
-        case CellFinding.RECOVERED_LATE if cell.advice is None:
-            acceptance = "If this time is acceptable, list the cell under `accepted` in the suite's file."
-            return f"{fixes.recover_sooner()} {acceptance}"
         case CellFinding.UNHEALTHY_BEFORE if cell.advice is None and cell.restart_effect is None:
             return f"Repair or restart {cell.blamed_service}. If it is healthy, correct the URLs in the suite's file."
         case CellFinding.SLOW_BEFORE:
@@ -272,27 +221,17 @@ def _advice_for_suite_file(cell: MatrixCell) -> str | None:
             return None
 
 
-def _advice(cell: MatrixCell) -> str | None:  # noqa: C901 - one flat case for each finding
+def _advice(cell: MatrixCell) -> str | None:
     service = cell.position.service
     dependency = cell.position.dependency or "each dependency"
     fix = cell.advice
     match cell.finding:
-        case None | CellFinding.ONLY_INSTANCE_DEGRADED:
-            return None
-        case CellFinding.STAYED_BROKEN:
-            return " ".join(filter(None, (_advise_on_repair(cell), _advise_on_lasting_fix(cell))))
         case CellFinding.WORK_NOT_SEEN:
             return _advise_on_suspicion(cell)
         case CellFinding.UNHEALTHY_BEFORE | CellFinding.MAY_HAVE_STOPPED if cell.restart_effect is not None:
-            return _advise_on_repair(cell) or "Repeat the experiment."
-        case CellFinding.STUCK_UNDER_FAULT:
-            return fix or fixes.leave_old_connections(dependency)
+            return urgent_step(cell) or "Repeat the experiment."
         case CellFinding.RESTARTED:
             return fix or fixes.keep_running(dependency)
-        case CellFinding.RECOVERED_LATE:
-            return fix or f"{fixes.recover_sooner()} If this time is acceptable, raise `recoveryTimeoutSeconds`."
-        case CellFinding.LOST_WRITES:
-            return fixes.keep_jobs(dependency)
         case CellFinding.UNHEALTHY_BEFORE:
             check = f"If it is healthy, correct the `steadyState` of {cell.experiment}."
             return fix or f"Repair or restart {cell.blamed_service}. {check}"
@@ -309,8 +248,6 @@ def _advice(cell: MatrixCell) -> str | None:  # noqa: C901 - one flat case for e
         case CellFinding.INCONCLUSIVE | CellFinding.MAY_HAVE_STOPPED:
             return fix or f"`raftchaos report {cell.task}` shows the evidence, and what to change."
         case CellFinding.SLOW_FAILOVER:
-            return _FAILOVER_ADVICE
-        case CellFinding.REQUESTS_FAILED:
-            return fix or (_FAILOVER_ADVICE if cell.position.dependency is None else fixes.add_fallback(dependency))
+            return fixes.try_other_instance()
         case _:
-            assert_never(cell.finding)
+            return None

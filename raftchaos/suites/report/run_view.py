@@ -2,6 +2,8 @@
 
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from raftchaos.client.messages.suites import OtherExperiment, RestartView, SuiteProgress, SuiteRunRow, SuiteRunView
 from raftchaos.cluster.state.cells import CellKey
 from raftchaos.cluster.state.cluster_state import ClusterState
@@ -12,6 +14,7 @@ from raftchaos.suites.judging.history import position_of
 from raftchaos.suites.judging.standing import grounds_of_task
 from raftchaos.suites.report.cell_text import with_words
 from raftchaos.suites.report.summary import summarize
+from raftchaos.suites.report.summary_text import run_headline
 from raftchaos.suites.runs.check_trial import failed_check
 from raftchaos.suites.runs.entries import with_all_entries
 from raftchaos.suites.runs.matrix import count_cells, outlasts_its_service, run_cells
@@ -49,7 +52,7 @@ def _view(
     gone = gone_experiments(run)
     kept_entries = [entry for entry in run.entries if entry.result is not None and entry.attempts == 0]
     other_entries = [entry for entry in run.entries if entry.cell is None or position_of(entry.cell) is None]
-    return SuiteRunView(
+    view = SuiteRunView(
         id=run.id,
         suite=run.name,
         status=run.status,
@@ -63,7 +66,7 @@ def _view(
         is_attended=run.options.is_attended,
         window_ends_ms=run.window_ends_ms,
         progress=_progress(state, run, now_ms) if run.outcome is None else None,
-        summary=summarize(_row(run, counts), cells, earlier_runs, is_planned=run.covers_system),
+        summary=summarize(_row(run, counts), cells, earlier_runs, comparison.untested),
         has_details=bool(run.entries),
         cells=tuple(cells),
         other_experiments=tuple(map(_other, other_entries)),
@@ -77,11 +80,15 @@ def _view(
         kept_count=sum(entry.experiment not in gone or outlasts_its_service(entry) for entry in kept_entries),
         earlier_runs=earlier_runs,
     )
+    return replace(view, summary=replace(view.summary, headline=run_headline(view)))
 
 
 def _with_words(state: ClusterState, cell: MatrixCell, key: CellKey | None) -> MatrixCell:
     if cell.task is None or key is None:
         return cell
+    if cell.harm is not None and (service := state.seen_services.get(cell.position.service)):
+        protocols = (link.protocol for link in service.links if link.dependency == cell.position.dependency)
+        cell = replace(cell, protocol=next(protocols, None))
     return with_words(cell, grounds_of_task(state, key, cell.task))
 
 

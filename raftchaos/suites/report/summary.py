@@ -1,4 +1,4 @@
-"""Summarize a suite run: the share of cells that passed, its trend, the changes, and the failures by their harm."""
+"""Summarize a suite run: its weaknesses, its links, its changes, and the share of cells that passed with its trend."""
 
 from collections.abc import Sequence
 
@@ -9,35 +9,49 @@ from raftchaos.client.messages.suite_summary import (
     RankedFailure,
     SuiteSummary,
     TrendPoint,
+    Weakness,
 )
 from raftchaos.client.messages.suites import SuiteRunRow
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import CellStatus, Harm, MatrixCell
-from raftchaos.experiments.suites import counts_in_trend
+from raftchaos.experiments.cells import CellStatus, MatrixCell
+from raftchaos.experiments.suites import SystemPart, counts_in_trend
+from raftchaos.suites.report import weakness_text
 from raftchaos.suites.report.figures_text import describe_weakening
 from raftchaos.suites.report.history_text import describe_change
-from raftchaos.suites.report.labels import describe_outcome
-from raftchaos.suites.report.matrix_text import remark_on
+from raftchaos.suites.report.labels import describe_age, describe_outcome
+from raftchaos.suites.report.links import link_results
+from raftchaos.suites.report.weakness_fixes import fix_for, last_seen_well, urgent_step
+from raftchaos.suites.report.weaknesses import CellGroup, group_failures
 
 
 def summarize(
-    run: SuiteRunRow, cells: Sequence[MatrixCell], earlier_runs: Sequence[SuiteRunRow] = (), *, is_planned: bool = False
+    run: SuiteRunRow,
+    cells: Sequence[MatrixCell],
+    earlier_runs: Sequence[SuiteRunRow] = (),
+    untested: Sequence[SystemPart] = (),
 ) -> SuiteSummary:
-    """Return the summary of a run with these cells.
+    """Return the summary of a run with these cells. Its headline needs the whole view, and is left empty.
 
     Args:
         earlier_runs: Those of the same suite, oldest first.
-        is_planned: Whether the cells are planned from a suite's file, which the advice then names.
+        untested: The services and links that the suite does not know.
     """
     # A trend of the earlier runs alone would make a run without a result look as good as they were.
     trend_runs = [] if _trend_point(run) is None else [*earlier_runs, run]
     changes = [change for change in map(_change, cells) if change is not None]
-    failures = [failure for cell in cells if (failure := _failure(cell, is_planned=is_planned))]
+    groups = group_failures(cells)
+    well_ms = last_seen_well(cells)
+    weaknesses = tuple(_weakness(group, well_ms.get(group.service)) for group in groups)
+    failures = []
+    for group, weakness in zip(groups, weaknesses, strict=True):
+        failures += [_failure(cell, weakness) for cell in group.cells]
     return SuiteSummary(
         passed_share=None if run.ended_ms is None else run.counts.passed_share,
         trend=tuple(point for point in map(_trend_point, trend_runs) if point is not None),
         changes=tuple(sorted(changes, key=lambda change: list(ChangeKind).index(change.kind))),
-        failures=tuple(sorted(failures, key=_rank)),
+        failures=tuple(failures),
+        weaknesses=weaknesses,
+        links=tuple(link_results(cells, untested)),
         cells=tuple(
             LabeledCell(experiment=cell.experiment, status=cell.status, label=describe_outcome(cell)) for cell in cells
         ),
@@ -73,21 +87,47 @@ def _change(cell: MatrixCell) -> CellChange | None:
     return CellChange(experiment=cell.experiment, position=cell.position, kind=kind, text=text)
 
 
-def _failure(cell: MatrixCell, *, is_planned: bool) -> RankedFailure | None:
-    if cell.harm is None or (remark := remark_on(cell, is_planned=is_planned)) is None:
-        return None
+def _weakness(group: CellGroup, well_ms: int | None) -> Weakness:
+    worst = group.cells[0]
+    assert worst.harm is not None
+    fix = fix_for(group)
+    return Weakness(
+        cause=group.cause,
+        service=group.service,
+        harm=worst.harm,
+        experiments=tuple(cell.experiment for cell in group.cells),
+        is_new=any(map(_is_new_failure, group.cells)),
+        is_accepted=worst.status is CellStatus.ACCEPTED,
+        title=weakness_text.title(worst),
+        action=weakness_text.describe_action(worst),
+        impact=weakness_text.describe_impact(worst),
+        evidence=weakness_text.describe_evidence(worst),
+        urgent_step=next(filter(None, (urgent_step(cell, well_ms) for cell in group.cells)), None),
+        fix=fix.text,
+        other_causes=fix.other_causes,
+    )
+
+
+def _failure(cell: MatrixCell, weakness: Weakness) -> RankedFailure:
+    assert cell.harm is not None
+    age = f" ({describe_age(cell)})" if cell.is_carried_over else ""
+    sentences = (
+        f"{weakness_text.title(cell)}{age}.",
+        weakness_text.describe_action(cell),
+        weakness_text.describe_impact(cell),
+        weakness_text.describe_evidence(cell),
+    )
     return RankedFailure(
         experiment=cell.experiment,
         position=cell.position,
         harm=cell.harm,
         requests=cell.requests,
-        is_new=cell.has_changed and cell.earlier is not None and cell.earlier.verdict is Verdict.PASSED,
-        is_accepted=cell.status is CellStatus.ACCEPTED,
-        text=remark.text,
-        fix=remark.advice,
+        is_new=_is_new_failure(cell),
+        is_accepted=weakness.is_accepted,
+        text=" ".join(sentences),
+        fix=" ".join(filter(None, (weakness.urgent_step, weakness.fix))),
     )
 
 
-def _rank(failure: RankedFailure) -> tuple[bool, int, int]:
-    bad_requests = 0 if failure.requests is None else failure.requests.bad
-    return failure.is_accepted, list(Harm).index(failure.harm), -bad_requests
+def _is_new_failure(cell: MatrixCell) -> bool:
+    return cell.has_changed and cell.earlier is not None and cell.earlier.verdict is Verdict.PASSED

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
-from raftchaos.client.messages.suite_summary import CellChange, RankedFailure, TrendPoint
+from raftchaos.client.messages.suite_summary import CellChange, ChangeKind, RankedFailure, TrendPoint
 from raftchaos.client.messages.suites import OtherExperiment, RestartView, SuiteRunView
 from raftchaos.common.errors import RevertFailed
 from raftchaos.common.text import format_names
@@ -23,6 +23,11 @@ REMARKS_TITLE: Final = "Other cells to look at"
 FAULT_LEFT: Final = "A fault of this run may still be active. Run `raftchaos fault list`."
 _MAX_TREND_POINTS: Final = 8
 """About as many shares as fit on one line of a terminal."""
+_MAX_NAMED_LINKS: Final = 2
+_DIRECTIONS: Final = (
+    ((ChangeKind.NEWLY_FAILED, ChangeKind.WEAKER), "weaker"),
+    ((ChangeKind.NEWLY_PASSED,), "stronger"),
+)
 _STOP_CLAUSES: Final = {
     StopReason.CANCELLED: "it was cancelled",
     StopReason.HALTED: "the cluster was halted",
@@ -43,9 +48,12 @@ def run_verdict(exit_code: int | None) -> Verdict:
 
 
 def run_headline(view: SuiteRunView) -> str:
-    """Return what a report begins with: a run's progress, the reason why it has tested nothing, or its counts."""
+    """Return what a report begins with: one or two sentences on what the users would suffer, and what has changed.
+
+    An unfinished run gives its progress instead, and one that has tested nothing gives the reason.
+    """
     if view.progress is not None:
-        progress = f"The run has not finished: {view.progress.done} of {view.progress.total} experiments are done."
+        progress = f"The run has not finished: {view.progress.done} of {view.progress.total} tests are done."
         own = Counter(cell.status for cell in view.cells if not cell.is_carried_over)
         counts = SuiteCounts(
             failed=own[CellStatus.FAILED],
@@ -55,8 +63,44 @@ def run_headline(view: SuiteRunView) -> str:
         results = _list_counts({"passed": own[CellStatus.PASSED], **_other_results(counts)})
         return f"{progress} So far, {results}." if results else progress
     if refusal := view.failed_check or _leading_refusal(view):
-        return f"No cell was tested: {refusal}."
-    return headline(view.counts)
+        return f"No test has run: {refusal}."
+    if not (view.cells and view.counts.tested and view.counts.applicable):
+        return headline(view.counts)
+    return " ".join(filter(None, (_describe_weaknesses(view), _describe_changes(view.summary.changes))))
+
+
+def _describe_weaknesses(view: SuiteRunView) -> str:
+    counts = view.counts
+    weaknesses = [weakness for weakness in view.summary.weaknesses if not weakness.is_accepted]
+    if len(weaknesses) > 1:
+        return f"{weaknesses[0].title}, the worst of {len(weaknesses)} weaknesses."
+    if weaknesses:
+        return f"{weaknesses[0].title}."
+    if failed := [
+        other.experiment for other in view.other_experiments if other.exit_code == EXIT_CODES[Verdict.FAILED]
+    ]:
+        return f"The system has failed {format_names(failed)}."
+    found = "No weakness was found besides the accepted ones" if counts.accepted else "No weakness was found"
+    if open_count := counts.could_not_tell + counts.not_run + counts.outdated + counts.gone:
+        total = count_of(counts.passed + counts.accepted + open_count, "test")
+        return f"{found}, but {open_count} of {total} {'has' if open_count == 1 else 'have'} no result."
+    if counts.untested:
+        return f"{found}, but parts of the system are untested."
+    if counts.accepted:
+        return f"{found}."
+    return f"{found}: the system has passed {'its only test' if counts.passed == 1 else f'all {counts.passed} tests'}."
+
+
+def _describe_changes(changes: Sequence[CellChange]) -> str | None:
+    """Return a sentence on the links that have become weaker or stronger, or None if none has."""
+    clauses = []
+    for kinds, direction in _DIRECTIONS:
+        positions = (change.position for change in changes if change.kind in kinds)
+        names = list(dict.fromkeys(part_name(SystemPart(each.service, each.dependency)) for each in positions))
+        if names:
+            subject = " and ".join(names) if len(names) <= _MAX_NAMED_LINKS else f"{len(names)} links"
+            clauses.append(f"{subject} {'has' if len(names) == 1 else 'have'} become {direction}")
+    return f"Since the last test, {', and '.join(clauses)}." if clauses else None
 
 
 def _refusals(view: SuiteRunView) -> dict[str, list[MatrixCell]]:
@@ -87,18 +131,18 @@ def headline(counts: SuiteCounts) -> str:
     )
     if not counts.applicable:
         if not (counts.not_run or counts.outdated):
-            return "No cell applies."
-        return f"No cell has a result that counts: {uncounted}." if counts.tested else "No cell was tested."
+            return "No test applies."
+        return f"No test has a result that counts: {uncounted}." if counts.tested else "No test has run."
     share = format_share(counts.passed, counts.applicable)
-    sentences = [f"{counts.passed} of {count_of(counts.applicable, 'applicable cell')} passed ({share})."]
+    sentences = [f"{counts.passed} of {count_of(counts.applicable, 'test')} passed ({share})."]
     if others := _list_counts({**_other_results(counts), "became weaker": counts.weaker}):
         sentences.append(f"{others}.")
     if uncounted:
         sentences.append(f"Not counted: {uncounted}.")
     if not counts.tested:
-        return " ".join(("No cell was tested. By the earlier results,", *sentences))
+        return " ".join(("No test has run. By the earlier results,", *sentences))
     if counts.refreshed is not None and counts.refreshed < counts.applicable + counts.not_applicable:
-        sentences.append(f"This run tested {count_of(counts.refreshed, 'cell')}, and the other results are older.")
+        sentences.append(f"This run had {count_of(counts.refreshed, 'test')}, and the other results are older.")
     return " ".join(sentences)
 
 
@@ -211,7 +255,7 @@ def failure_subject(failure: RankedFailure) -> str:
 
 def other_remarks(view: SuiteRunView) -> list[Remark]:
     """Return a remark on each cell that calls for action, although it has not failed."""
-    return remarks([cell for cell in view.cells if cell.harm is None], is_planned=view.covers_system)
+    return remarks(view.cells, is_planned=view.covers_system)
 
 
 def describe_other(other: OtherExperiment) -> str:

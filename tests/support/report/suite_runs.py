@@ -20,6 +20,7 @@ from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.suites import StopReason, SuiteCounts, SuiteRunStatus, SystemPart
 from raftchaos.reports import fixes
 from raftchaos.suites.report.summary import summarize
+from raftchaos.suites.report.summary_text import run_headline
 from raftchaos.suites.runs.matrix import count_cells
 
 NOW_MS = 1_799_632_800_000
@@ -79,7 +80,7 @@ def view_of(cells: Sequence[MatrixCell], earlier_runs: Sequence[SuiteRunRow] = (
         is_attended=False,
         window_ends_ms=None,
         progress=None,
-        summary=summarize(row, cells, earlier_runs),
+        summary=summarize(row, cells, earlier_runs, fields.get("untested", ())),
         has_details=True,
         cells=tuple(cells),
         other_experiments=(),
@@ -92,7 +93,8 @@ def view_of(cells: Sequence[MatrixCell], earlier_runs: Sequence[SuiteRunRow] = (
         kept_count=0,
         earlier_runs=tuple(earlier_runs),
     )
-    return replace(view, **fields)
+    view = replace(view, **fields)
+    return replace(view, summary=replace(view.summary, headline=run_headline(view)))
 
 
 _HANG = "at the step 'silent', a request for GET /api/v3/repositories/file/file hung for at least 15 s"

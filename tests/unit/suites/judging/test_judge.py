@@ -80,9 +80,15 @@ def with_service(report: TaskReport, **fields: Any) -> TaskReport:
 
 
 def advice_on(report: TaskReport) -> str:
-    remark = matrix_text.remark_on(shown_cell(DOWN, report))
-    assert remark is not None
-    return remark.advice
+    advice = advice_for(shown_cell(DOWN, report))
+    assert advice is not None
+    return advice
+
+
+def advice_for(cell: MatrixCell) -> str | None:
+    """Return the fix of a cell's weakness, or else the advice of its remark."""
+    remark = matrix_text.remark_on(cell)
+    return next((failure.fix for failure in view_of([cell]).summary.failures), remark and remark.advice)
 
 
 @pytest.mark.parametrize(
@@ -112,7 +118,7 @@ def test_a_cell_follows_from_the_verdict_the_checks_and_the_observation(
 ) -> None:
     cell = shown_cell(DOWN, recovered(verdict, failure, observed))
     assert (cell.outcome, cell.finding, cell.verdict, cell.is_service_broken) == (outcome, finding, verdict, False)
-    assert (matrix_text.remark_on(cell) is None) == (verdict is Verdict.PASSED)
+    assert (advice_for(cell) is None) == (verdict is Verdict.PASSED)
 
 
 @pytest.mark.parametrize(
@@ -303,7 +309,7 @@ def test_a_restart_is_always_shown(verdict: Verdict) -> None:
     observed = observation(ServiceResult.DEGRADED, ServiceCause.RESTARTED, restarts=2)
     cell = shown_cell(DOWN, recovered(verdict, None, observed))
     assert "restarted" in labels.cell_label(cell)
-    assert matrix_text.remark_on(cell) is not None
+    assert advice_for(cell) is not None
 
 
 @pytest.mark.parametrize(
@@ -336,10 +342,10 @@ def test_a_pass_after_a_failure_is_not_presented_as_a_fix(earlier_verdict: Verdi
     assert ("One pass does not show" in notes) == has_failed
 
 
-def test_a_service_that_misses_a_new_address_is_told_where_addresses_are_cached() -> None:
-    remark = matrix_text.remark_on(shown_cell(replace(DOWN, fault=FaultKind.NEW_ADDRESS), BROKEN))
-    assert remark is not None
-    assert remark.advice.endswith(fixes.resolve_again("db"))
+def test_a_service_that_misses_a_new_address_is_told_to_look_it_up_again() -> None:
+    advice = advice_for(shown_cell(replace(DOWN, fault=FaultKind.NEW_ADDRESS), BROKEN))
+    assert advice is not None
+    assert advice.endswith(fixes.resolve_again("db"))
 
 
 def test_an_instance_that_degrades_counts_unless_it_was_cut_off() -> None:
@@ -423,7 +429,7 @@ def test_an_instance_is_no_long_outage_and_leaves_no_gap() -> None:
 def test_each_report_has_the_cells_and_the_advice(form: str) -> None:
     cells = [shown_cell(replace(DOWN, dependency="<db>"), BROKEN), untested("later", CUT_OFF)]
     document = formats.render_suite_run(view_of(cells), form, [BROKEN])
-    for expected in ("did not recover", "not run", "long outage", "Restart shop", "Find what delays"):
+    for expected in ("Requests keep failing", "not run", "long outage", "Restart shop", "discard broken connections"):
         assert expected in document
     assert "<db>" not in document
 

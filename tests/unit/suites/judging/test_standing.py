@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.state.cells import MAX_CELLS_BYTES
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import CellFinding, CellOutcome, CellStatus, Harm, RestartEffect
+from raftchaos.experiments.cells import Aftermath, CellFinding, CellOutcome, CellStatus, Harm, RestartEffect
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.suites.judging.judged_cell import JudgedCell, decode_cell, encode_cell, without_grounds
@@ -94,6 +94,9 @@ def test_the_compact_form_loses_only_the_grounds() -> None:
         outage_seconds=65.0,
         blamed_caller="front",
         restart_effect=RestartEffect.CURED,
+        aftermath=Aftermath(
+            fault_seconds=3, seconds=90, requests=RequestCounts(9, 2, 1), accepted_jobs=8, finished_jobs=1
+        ),
     )
     assert all(getattr(judgment, name) for name in judgment.__struct_fields__)
     encoded = encode_cell(JudgedCell(judgment, GROUNDS))

@@ -47,7 +47,7 @@ def test_an_earlier_result_is_no_change_and_in_junit_no_pass() -> None:
     )
     (failure,) = view.summary.failures
     assert (view.summary.changes, failure.is_new) == ((), False)
-    assert failure.text.startswith("did not recover (3 d ago): ")
+    assert failure.text.startswith("a stays broken after a long outage of b (3 d ago). ")
     assert failure.fix.startswith("Restart a if nobody has since.")
     results = [case[0] for case in XML.fromstring(render_suite_run(view, "junit")).iter("testcase")]
     assert [result.tag for result in results] == ["skipped", "failure", "skipped"]
@@ -83,10 +83,9 @@ def test_a_second_failure_is_a_change_only_in_its_recovery(
 @pytest.mark.parametrize("harm", Harm)
 def test_a_failure_without_grounds_has_a_sentence_and_advice(harm: Harm) -> None:
     bare = replace(failed("a-b-slow", 1, observed_harm=harm), explanation=None)
-    remark = matrix_text.remark_on(bare)
+    (weakness,) = view_of([bare]).summary.weaknesses
     assert bare.status is CellStatus.FAILED
-    assert remark.text.startswith(f"{labels.outcome_words(bare)}: ")
-    assert remark.advice
+    assert all((weakness.title, weakness.action, weakness.impact, weakness.evidence, weakness.fix))
 
 
 @pytest.mark.parametrize("finding", CellFinding)

@@ -32,15 +32,15 @@ def junit_cases(view: SuiteRunView) -> dict[str, str]:
 def test_the_share_counts_only_the_cells_that_apply_and_have_a_current_result() -> None:
     assert SUMMARY.passed_share == 17 / 24
     assert summary_text.headline(WEEKLY_RUN.counts) == (
-        "17 of 24 applicable cells passed (70\xa0%). 5 failed, 1 failed as accepted, 1 inconclusive. "
+        "17 of 24 tests passed (70\xa0%). 5 failed, 1 failed as accepted, 1 inconclusive. "
         "Not counted: 1 not run, 1 did not apply, 2 gone."
     )
     assert summary_text.headline(SuiteCounts(passed=9, outdated=3, weaker=1, refreshed=2)) == (
-        "9 of 9 applicable cells passed (100\xa0%). 1 became weaker. Not counted: 3 outdated. "
-        "This run tested 2 cells, and the other results are older."
+        "9 of 9 tests passed (100\xa0%). 1 became weaker. Not counted: 3 outdated. "
+        "This run had 2 tests, and the other results are older."
     )
-    assert summary_text.headline(SuiteCounts(passed=9, refreshed=0)).startswith("No cell was tested. By the earlier")
-    assert summary_text.headline(SuiteCounts(outdated=9, refreshed=0)) == "No cell was tested."
+    assert summary_text.headline(SuiteCounts(passed=9, refreshed=0)).startswith("No test has run. By the earlier")
+    assert summary_text.headline(SuiteCounts(outdated=9, refreshed=0)) == "No test has run."
     assert "(99\xa0%)" in summary_text.headline(SuiteCounts(passed=299, failed=1))
 
 
@@ -66,15 +66,15 @@ def test_failures_are_ranked_by_harm_then_by_requests_and_accepted_ones_come_las
         ("nginx-content-down", Harm.HUNG, False),
     ]
     assert all(failure.fix for failure in SUMMARY.failures)
-    assert "Of 410 requests since the first fault, 148 failed." in SUMMARY.failures[2].text
+    assert "148 of 410 requests to content failed." in SUMMARY.failures[2].text
 
 
-def test_a_broken_service_whose_requests_went_well_is_told_where_to_look() -> None:
+def test_a_broken_service_whose_requests_went_well_says_whose_requests_those_were() -> None:
     stuck = failed("api-postgres-failover", 0, outcome=CellOutcome.NOT_RECOVERED, finding=CellFinding.STUCK_UNDER_FAULT)
     (failure,) = view_of([stuck]).summary.failures
-    assert "Its 410 requests since the first fault showed no harm, so look at its background work." in failure.text
+    assert "None of 410 requests to api failed or was late." in failure.text
     (failure,) = view_of([replace(stuck, are_own_requests=True)]).summary.failures
-    assert "410 requests" not in failure.text  # They may have gone to another service.
+    assert "None of 410 test requests failed" in failure.text  # They may have gone to another service.
 
 
 def test_a_pass_and_a_failure_never_have_the_same_words() -> None:
@@ -177,10 +177,10 @@ def cluster() -> SuiteCluster:
 
 def test_an_unfinished_run_leads_with_its_progress_and_an_interrupted_one_is_no_fall(cluster: SuiteCluster) -> None:
     cluster.begin(suite_of(SLOW, DOWN))
-    assert summary_text.run_headline(cluster.view()) == "The run has not finished: 0 of 2 experiments are done."
+    assert summary_text.run_headline(cluster.view()) == "The run has not finished: 0 of 2 tests are done."
     cluster.advance_until(lambda: cluster.view().counts.refreshed)
     view = cluster.view()
-    assert summary_text.run_headline(view).endswith("1 of 2 experiments are done. So far, 1 passed.")
+    assert summary_text.run_headline(view).endswith("1 of 2 tests are done. So far, 1 passed.")
     assert (view.summary.passed_share, view.summary.trend) == (None, ())
     cluster.must(CancelSuiteRun(view.id, "", False))
     assert cluster.wait().summary.trend == ()
@@ -189,7 +189,7 @@ def test_an_unfinished_run_leads_with_its_progress_and_an_interrupted_one_is_no_
 def test_a_run_that_tested_nothing_gives_the_reason_once_and_adds_nothing_to_the_trend(cluster: SuiteCluster) -> None:
     cluster.lookup_errors |= {name: [Refused(WARNING)] * 2 for name in (SLOW, DOWN)}
     view = cluster.complete(suite_of(SLOW, DOWN), "refused")
-    assert summary_text.run_headline(view) == f"No cell was tested: {WARNING}"
+    assert summary_text.run_headline(view) == f"No test has run: {WARNING}"
     assert (view.summary.passed_share, view.summary.trend, view.exit_code) == (1, (), 5)
     for form in ("html", "markdown"):
         document = render_suite_run(view, form)
@@ -202,7 +202,7 @@ def test_a_run_that_tested_nothing_gives_the_reason_once_and_adds_nothing_to_the
 def test_cells_that_were_refused_for_one_reason_share_a_note() -> None:
     refused = [cell(name, CellOutcome.NOT_TESTED, None, error=WARNING) for name in (SLOW, DOWN)]
     view = view_of([*refused, recovered("a-b-slow")])
-    assert summary_text.run_headline(view) == "1 of 1 applicable cell passed (100\xa0%). Not counted: 2 not run."
+    assert summary_text.run_headline(view) == "No weakness was found, but 2 of 3 tests have no result."
     (note,) = summary_text.run_notes(view)
     assert SLOW in note
     assert f"{DOWN} did not run: {WARNING} If that cause is there to stay" in note

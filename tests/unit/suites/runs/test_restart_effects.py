@@ -18,7 +18,6 @@ from raftchaos.experiments.suites import ResolvedSuite, StopReason
 from raftchaos.probes.spec.resolved import ProbePhase
 from raftchaos.suites.judging.standing import standing_cell
 from raftchaos.suites.problems import find_problems
-from raftchaos.suites.report.matrix_text import remark_on
 from raftchaos.suites.runs.standing import alerting_cells
 from raftchaos.verdicts.evaluation.evaluator import SteadyStateEvaluator
 from tests.support.core.suite_cluster import RUN, save, suite_of
@@ -70,7 +69,7 @@ def test_work_that_returns_only_after_a_restart_fails_the_cell(changes_leader: b
     assert standing_cell(cluster.state, alerting).judgment.restart_effect is RestartEffect.WORK_RETURNED
     assert (alerting.history.conclusive.verdict, alerting.history.previous) == (Verdict.FAILED, None)
     (failure,) = view.summary.failures
-    assert "returned only after it was restarted" in failure.text
+    assert "shop worked again only after a restart" in failure.text
     assert "Restart shop" not in failure.fix
     assert (broken(cluster), cluster.state.damage, cluster.state.dismissals) == ([], {}, {})
 
@@ -155,7 +154,7 @@ def test_the_caller_that_the_evidence_points_to_is_restarted_first(shop: Service
     view = cluster.wait()
     assert effects(view) == [("shop", RestartEffect.CURED)]
     assert (view.cells[0].blamed_caller, view.counts.failed, view.counts.passed) == ("shop", 1, 2)
-    assert "shop stayed broken until it was restarted" in view.summary.failures[0].text
+    assert "shop worked again only after a restart" in view.summary.failures[0].text
     assert (broken(cluster), cluster.state.damage) == ([], {})
 
 
@@ -193,7 +192,7 @@ def test_no_healthy_service_is_restarted_in_place_of_the_broken_caller(is_refuse
     suite = chain_suite() if is_refused else chain_suite(consents=("pool", "front"))
     view = cluster.complete(suite_of(*suite.experiments, watching("pool-db-restart", "shop", "front")))
     assert (cluster.started, broken(cluster)) == ([POOL_OUTAGE], ["shop"])
-    assert remark_on(view.cells[0]).advice.startswith("Restart shop now.")
+    assert view.summary.failures[0].fix.startswith("Restart shop now.")
     assert [cell.blocked_by for cell in view.cells] == [None, "shop", "shop", "shop"]
 
 

@@ -1,0 +1,147 @@
+"""The one fix for a weakness, for the program and the protocol that were seen.
+
+Each fix has cured a sample service with its weakness. What is only plausible belongs among the other causes.
+"""
+
+import re
+from collections.abc import Sequence
+from typing import Final, NamedTuple
+
+from raftchaos.common.text import format_names
+from raftchaos.experiments.cells import CellFinding, CellStatus, Harm, MatrixCell, WeaknessCause
+from raftchaos.reports import fixes
+from raftchaos.suites.report.labels import on_one_line
+from raftchaos.suites.report.weaknesses import CellGroup
+
+_PROGRAM: Final = re.compile(r"(?<![a-z])(nginx|pgbouncer)(?![a-z])(?![^/]*/)")
+"""A program with settings of its own, in the name of a service. The name of a namespace says nothing."""
+_PROGRAM_FIXES: Final[dict[tuple[str | None, WeaknessCause], str]] = {
+    ("nginx", WeaknessCause.OLD_ADDRESS): (
+        "Let {service} look up {dependency} again: set `resolver`, and name the host by a variable in `proxy_pass`."
+    ),
+    ("nginx", WeaknessCause.NO_TIMEOUT): (
+        "Give {service} short timeouts for {dependency}, such as `proxy_connect_timeout 3s` and "
+        "`proxy_read_timeout 8s`."
+    ),
+    ("pgbouncer", WeaknessCause.SILENT_CONNECTIONS): (
+        "Set `tcp_user_timeout = 10000` in the `pgbouncer.ini` of {service}, so that it gives up a silent connection "
+        "after 10 s."
+    ),
+}
+_PROTOCOL_FIXES: Final[dict[tuple[str | None, WeaknessCause], str]] = {
+    ("postgresql", WeaknessCause.SILENT_CONNECTIONS): (
+        "Let {service} give up a silent connection to {dependency}: with a driver that uses libpq, add "
+        "`tcp_user_timeout=10000` and `keepalives_idle=20` to its settings."
+    ),
+    ("grpc", WeaknessCause.SILENT_CONNECTIONS): (
+        "Let the gRPC channel of {service} to {dependency} send pings: set `grpc.keepalive_time_ms` to 10000 and "
+        "`grpc.keepalive_timeout_ms` to 5000."
+    ),
+    ("grpc", WeaknessCause.NO_TIMEOUT): "Give each gRPC call of {service} to {dependency} a deadline of a few seconds.",
+    ("redis", WeaknessCause.NO_TIMEOUT): (
+        "Give the Redis client of {service} timeouts of about 1 s, both for connecting to {dependency} and for a reply."
+    ),
+}
+_GENERAL_FIXES: Final = {
+    WeaknessCause.WORK_NOT_RESUMED: fixes.resume_work,
+    WeaknessCause.BROKEN_CONNECTIONS: fixes.reconnect,
+    WeaknessCause.SILENT_CONNECTIONS: fixes.leave_old_connections,
+    WeaknessCause.OLD_ADDRESS: fixes.resolve_again,
+    WeaknessCause.NO_TIMEOUT: fixes.add_timeout,
+    WeaknessCause.NO_BULKHEAD: fixes.add_bulkhead,
+    WeaknessCause.LOST_WRITES: fixes.keep_jobs,
+}
+_OTHER_CAUSES: Final = {
+    WeaknessCause.WORK_NOT_RESUMED: (
+        "The service may not subscribe again after it has reconnected.",
+        "It may set up something only once that the dependency has forgotten, such as a queue or a script.",
+    ),
+    WeaknessCause.BROKEN_CONNECTIONS: (
+        "The client may give up after some attempts, or wait very long between them.",
+        "A circuit breaker may stay open.",
+        "The service may set up something only once, such as a script, a subscription or an address.",
+    ),
+    WeaknessCause.SILENT_CONNECTIONS: (
+        "The pool may take back a connection on which a call has timed out.",
+        "The client may reconnect to an address that it has cached.",
+    ),
+    WeaknessCause.OLD_ADDRESS: ("The client may keep its connections to the old address.",),
+    WeaknessCause.NO_TIMEOUT: (
+        "A timeout may not cover the wait for a free connection of the pool.",
+        "Retries may multiply the timeout.",
+    ),
+    WeaknessCause.NO_BULKHEAD: ("The calls may have no timeout, or a long one.",),
+}
+
+
+class Fix(NamedTuple):
+    """What to change, and where to look if that does not help."""
+
+    text: str
+    other_causes: tuple[str, ...]
+
+
+def fix_for(group: CellGroup) -> Fix:
+    """Return the fix for the cause that some cells share. Code is between backticks."""
+    cell = group.cells[0]
+    dependency = cell.position.dependency
+    template = None
+    if cell.blamed_caller is None and dependency is not None:
+        program = _program_of(group.service)
+        template = _PROGRAM_FIXES.get((program, group.cause)) or _PROTOCOL_FIXES.get((cell.protocol, group.cause))
+    text = template.format(service=group.service, dependency=dependency) if template else _general_fix(group)
+    return Fix(on_one_line(text), _OTHER_CAUSES.get(group.cause, ()))
+
+
+def _program_of(service: str) -> str | None:
+    match = _PROGRAM.search(service.lower())
+    return None if match is None else match[1]
+
+
+def _general_fix(group: CellGroup) -> str:
+    own_cells = [cell for cell in group.cells if cell.blamed_caller is None]
+    # A task that has seen the cause also knows its details, such as what a silent connection carried.
+    if advice := next((cell.advice for cell in own_cells if cell.advice and cell.cause is group.cause), None):
+        return advice
+    names = dict.fromkeys(cell.position.dependency for cell in own_cells if cell.position.dependency)
+    dependency = format_names(list(names)) or "a dependency"
+    if group.cause is not WeaknessCause.OTHER:
+        return _GENERAL_FIXES[group.cause](dependency)
+    worst = group.cells[0]
+    return worst.advice or _fix_for_harm(worst, dependency)
+
+
+def _fix_for_harm(cell: MatrixCell, dependency: str) -> str:
+    if cell.harm is Harm.CRASHED:
+        return fixes.keep_running(dependency)
+    if cell.harm is Harm.LEAKED:
+        return fixes.close_old_client(dependency)
+    if cell.finding is CellFinding.RECOVERED_LATE:
+        return fixes.reconnect(dependency)
+    return fixes.try_other_instance() if cell.position.dependency is None else fixes.add_fallback(dependency)
+
+
+def urgent_step(cell: MatrixCell, well_ms: int | None = None) -> str | None:
+    """Return what has to be done at once for a service that a cell has left broken, or None if nothing has.
+
+    Args:
+        well_ms: The latest time at which a cell has seen the service well, as `last_seen_well` gives it.
+    """
+    if not cell.is_service_broken or (well_ms is not None and cell.ended_ms is not None and well_ms > cell.ended_ms):
+        return None
+    service = on_one_line(cell.blamed_service)
+    when = "if nobody has since" if cell.is_carried_over else "now"
+    if cell.restart_effect is not None:
+        return f"Check {service} and its callers {when}."
+    place = f" on {format_names(cell.nodes)}" if cell.nodes and cell.blamed_caller is None else ""
+    return f"Restart {service}{place} {when}."
+
+
+def last_seen_well(cells: Sequence[MatrixCell]) -> dict[str, int]:
+    """Return for each service when the latest cell ended that it has passed, or after which a restart has cured it."""
+    times_ms: dict[str, int] = {}
+    for cell in cells:
+        is_cured = cell.restart_effect is not None and cell.restart_effect.are_users_well
+        if cell.ended_ms is not None and (is_cured or cell.status is CellStatus.PASSED):
+            times_ms[cell.blamed_service] = max(times_ms.get(cell.blamed_service, 0), cell.ended_ms)
+    return times_ms

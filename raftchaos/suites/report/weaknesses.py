@@ -1,0 +1,125 @@
+"""Groups the failed cells of a run by their cause, and ranks these weaknesses by what the users meet."""
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Final, NamedTuple
+
+from raftchaos.experiments.cells import CellOutcome, CellStatus, FaultKind, Harm, MatrixCell, WeaknessCause
+from raftchaos.experiments.reasons.service import ServiceCause, Suspect
+from raftchaos.suites.judging.judged_cell import Cause, DiagnosedCause, ObservedCause
+from raftchaos.verdicts.results import diagnosis
+
+_OBSERVED_CAUSES: Final[Mapping[ServiceCause | Suspect, WeaknessCause | None]] = {
+    ServiceCause.WORK_STOPPED: WeaknessCause.WORK_NOT_RESUMED,
+    ServiceCause.NOT_RECONNECTED: WeaknessCause.BROKEN_CONNECTIONS,
+    ServiceCause.KEPT_DEAD_CONNECTIONS: WeaknessCause.SILENT_CONNECTIONS,
+    Suspect.UNACKNOWLEDGED_DATA: WeaknessCause.SILENT_CONNECTIONS,
+    Suspect.HTTP2_WITHOUT_PINGS: WeaknessCause.SILENT_CONNECTIONS,
+    ServiceCause.REQUESTS_HUNG: WeaknessCause.NO_TIMEOUT,
+    ServiceCause.UNRELATED_ROUTE_SUFFERED: WeaknessCause.NO_BULKHEAD,
+    # These are symptoms. The event says more about their cause.
+    ServiceCause.STILL_FAILING: None,
+    ServiceCause.WORK_NOT_SEEN: None,
+    ServiceCause.PRODUCER_MAY_HAVE_PAUSED: None,
+}
+_DIAGNOSED_CAUSES: Final[Mapping[type, WeaknessCause | None]] = {
+    diagnosis.NoTimeout: WeaknessCause.NO_TIMEOUT,
+    diagnosis.NoReconnect: WeaknessCause.BROKEN_CONNECTIONS,
+    diagnosis.NoRecoveryUnderFault: None,
+    diagnosis.SlowRecovery: None,
+}
+_UNFELT_RANK: Final = list(Harm).index(Harm.STUCK_UNDER_FAULT) + 0.5
+"""A service that has not recovered, but whose users met no harm, ranks below all those whose users did."""
+
+
+class CellGroup(NamedTuple):
+    """The failed cells that one change to one service would cure."""
+
+    cause: WeaknessCause
+    service: str
+    cells: Sequence[MatrixCell]
+    """The worst for the users comes first."""
+
+
+def seen_cause(cause: Cause | None) -> WeaknessCause | None:
+    """Return the kind of weakness that a task's own evidence shows, or None if that has only symptoms."""
+    match cause:
+        case ObservedCause():
+            return _OBSERVED_CAUSES.get(cause.suspect or cause.finding.cause, WeaknessCause.OTHER)
+        case DiagnosedCause():
+            return _DIAGNOSED_CAUSES.get(type(cause.diagnosis), WeaknessCause.OTHER)
+        case _:
+            return None
+
+
+def group_failures(cells: Sequence[MatrixCell]) -> list[CellGroup]:
+    """Return the failed cells by their cause, the worst for the users first. Accepted failures stay apart, and last."""
+    cells_by_link: dict[tuple[str, str | None], list[MatrixCell]] = defaultdict(list)
+    for cell in cells:
+        cells_by_link[cell.position.service, cell.position.dependency].append(cell)
+    groups: dict[object, list[MatrixCell]] = defaultdict(list)
+    causes = {}
+    for cell in sorted((cell for cell in cells if cell.harm is not None), key=rank):
+        cause = _cause_of(cell, cells_by_link[cell.position.service, cell.position.dependency])
+        # A service's work stops in the same place, whichever dependency the error has come from.
+        is_about_link = cause is not WeaknessCause.WORK_NOT_RESUMED and cell.blamed_caller is None
+        dependency = cell.position.dependency if is_about_link else None
+        detail = (cell.advice or cell.harm) if cause is WeaknessCause.OTHER else None
+        key = (cell.status, cell.blamed_service, dependency, cause, detail)
+        groups[key].append(cell)
+        causes[key] = cause
+    return [CellGroup(causes[key], members[0].blamed_service, members) for key, members in groups.items()]
+
+
+def rank(cell: MatrixCell) -> tuple[bool, float, int, int]:
+    """Return the key that sorts failed cells. Of two lasting harms, that of the more common event is worse."""
+    assert cell.harm is not None
+    harm_rank: float = list(Harm).index(cell.harm)
+    event_rank = 0
+    if cell.outcome is CellOutcome.NOT_RECOVERED:
+        event_rank = list(FaultKind).index(cell.position.fault)
+        if cell.aftermath is not None and cell.aftermath.has_spared_users:
+            harm_rank = max(harm_rank, _UNFELT_RANK)
+    bad_requests = 0 if cell.requests is None else cell.requests.bad
+    return cell.status is CellStatus.ACCEPTED, harm_rank, event_rank, -bad_requests
+
+
+def _cause_of(cell: MatrixCell, link: Sequence[MatrixCell]) -> WeaknessCause:
+    """Return the cause of a failure, in the light of all the cells of its link."""
+    if cell.harm in (Harm.STAYED_BROKEN, Harm.STUCK_UNDER_FAULT):
+        return _cause_of_lasting_harm(cell, link)
+    if cell.harm is Harm.LOST_WRITES:
+        return WeaknessCause.LOST_WRITES
+    cause = _own_cause(cell)
+    # Calls without a timeout also use up the threads that the other routes need.
+    if cause is WeaknessCause.NO_BULKHEAD and WeaknessCause.NO_TIMEOUT in map(_own_cause, link):
+        return WeaknessCause.NO_TIMEOUT
+    return cause
+
+
+def _own_cause(cell: MatrixCell) -> WeaknessCause:
+    """Return the cause of a failure from which the service has recovered. A cell without grounds has only its harm."""
+    if cell.harm is not None and cell.cause is not None:
+        return cell.cause
+    if cell.harm is Harm.HUNG:
+        return WeaknessCause.NO_TIMEOUT
+    return WeaknessCause.NO_BULKHEAD if cell.harm is Harm.OTHER_ROUTES else WeaknessCause.OTHER
+
+
+def _cause_of_lasting_harm(cell: MatrixCell, link: Sequence[MatrixCell]) -> WeaknessCause:
+    fault = cell.position.fault
+    if cell.cause is WeaknessCause.OTHER:
+        return cell.cause
+    if cell.blamed_caller is None and fault is FaultKind.NEW_ADDRESS:
+        # A service that gets through a failover does leave its silent connections.
+        failovers = [other.status for other in link if other.position.fault is FaultKind.FAILOVER]
+        keeps_connections = cell.cause is WeaknessCause.SILENT_CONNECTIONS and CellStatus.PASSED not in failovers
+        has_failed_failover = CellStatus.FAILED in failovers or CellStatus.ACCEPTED in failovers
+        is_silent = keeps_connections or has_failed_failover
+        return WeaknessCause.SILENT_CONNECTIONS if is_silent else WeaknessCause.OLD_ADDRESS
+    if cell.blamed_caller is None:
+        if cell.cause is WeaknessCause.SILENT_CONNECTIONS or fault is FaultKind.FAILOVER:
+            return WeaknessCause.SILENT_CONNECTIONS
+        if cell.cause is WeaknessCause.BROKEN_CONNECTIONS:
+            return cell.cause
+    return WeaknessCause.WORK_NOT_RESUMED if cell.has_work_stopped else WeaknessCause.BROKEN_CONNECTIONS
