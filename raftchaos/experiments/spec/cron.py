@@ -6,6 +6,10 @@ its own, they could disagree, because time zone rules change and libraries treat
 As in Debian's cron, a daily job runs exactly once a day. If a clock change skips the job's hour, the job runs right
 after the change. If the hour is repeated, the job runs only the first time. The library cronsim does so,
 whereas croniter 8.0.0 runs such a job twice.
+
+The syntax also covers that of a Kubernetes CronJob, whose parser is `ParseStandard` of robfig/cron. That parser gives
+two rare forms another meaning than Debian's cron, which prevails here. If one field of days is a star with a step, a
+day must match both fields, not either. And weekdays such as `1/2` run to 7, which is Sunday, not to 6.
 """
 
 import functools
@@ -32,12 +36,11 @@ _CRON_MACROS: Final = {
 }
 """The macros that cron and Kubernetes accept, and the cron lines that they stand for."""
 
-_CRON_FIELD_SIZES: Final = {"minute": 60, "hour": 24, "day": 31, "month": 12, "weekday": 7}
-"""The number of possible values of each cron field.
-
-A step that exceeds this number, such as `*/90` for minutes, is rejected. Cron would silently treat that example as once
-per hour.
-"""
+_EVERY: Final = "@every "
+_SECONDS_BY_UNIT: Final = {"ns": 1e-9, "us": 1e-6, "µs": 1e-6, "μs": 1e-6, "ms": 1e-3, "s": 1, "m": 60, "h": 3600}
+"""The units of a duration in Go, such as `1h30m`."""
+_DURATION_TERM: Final = re.compile(rf"([0-9]+\.?[0-9]*|\.[0-9]+)({'|'.join(_SECONDS_BY_UNIT)})")
+_MAX_INTERVAL_SECONDS: Final = 2**63 // 10**9  # The longest duration in Go, about 292 years.
 _WEEKDAYS: Final = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _WINDOW: Final = re.compile(r"(?:(\w{3})(?:-(\w{3}))? )?(\d{1,2}):([0-5]\d)-(\d{1,2}):([0-5]\d)")
 _WINDOW_LOOKAHEAD_DAYS: Final = 8  # Every window opens within this many days.
@@ -59,6 +62,10 @@ def next_due_ms(timing: ScheduleTiming, after_ms: int, name: str) -> int:
     """
     if timing.at_ms:
         return timing.at_ms if timing.at_ms > after_ms else 0
+    if timing.cron.startswith(_EVERY):
+        # Counted from the epoch, the times stay the same when a schedule is saved again or the leader changes.
+        interval_ms = 1000 * _interval_seconds(timing.cron)
+        return (after_ms // interval_ms + 1) * interval_ms
     zone = ZoneInfo(timing.time_zone)
     if timing.cron:
         times_ms = map(_to_epoch_ms, _cron_times(timing.cron, datetime.fromtimestamp(after_ms / 1000, zone)))
@@ -104,20 +111,31 @@ def latest_due_ms(timing: ScheduleTiming, due_ms: int, now_ms: int) -> int:
     return latest_ms
 
 
+def _interval_seconds(line: str) -> int:
+    """Return the interval of a line such as `@every 1h30m`, in whole seconds and at least one, as in a CronJob."""
+    duration = line.removeprefix(_EVERY)
+    seconds = sum(float(number) * _SECONDS_BY_UNIT[unit] for number, unit in _DURATION_TERM.findall(duration))
+    if not duration or _DURATION_TERM.sub("", duration) or seconds > _MAX_INTERVAL_SECONDS:
+        raise ValueError(f"found the cron line {line!r}, expected a duration in h, m and s, such as @every 1h30m")
+    return max(1, int(seconds))
+
+
 def _cron_times(line: str, after: datetime) -> Iterator[datetime]:
-    expanded_line = _CRON_MACROS.get(line.strip(), line)
-    if len(expanded_line.split()) != 5:  # The library would also accept a sixth field for seconds.
+    if line.lstrip().startswith(("TZ=", "CRON_TZ=")):
+        raise ValueError(f"found a time zone in the cron line {line!r}, expected it in `timeZone`, as in a CronJob")
+    fields = _CRON_MACROS.get(line.strip(), line).split()
+    if len(fields) != 5:  # The library would also accept a sixth field for seconds.
         raise ValueError(f"found the cron line {line!r}, expected five fields, or a word such as @daily")
-    for field, (unit, size) in zip(expanded_line.split(), _CRON_FIELD_SIZES.items(), strict=True):
-        if any(step.isdigit() and int(step) > size for step in re.findall(r"/(\w+)", field)):
-            raise ValueError(
-                f"found {field} for the {unit} of the cron line {line!r}, expected a step of at most {size}: cron "
-                "cannot express a larger step; use `meanSecondsBetween`"
-            )
     try:
-        return CronSim(expanded_line, after)
+        return CronSim(" ".join(map(_to_debian_syntax, fields)), after)
     except CronSimError as error:
         raise ValueError(f"the cron line {line!r} is invalid: {error}") from None
+
+
+def _to_debian_syntax(field: str) -> str:
+    """Rewrite the forms of a field that cronsim lacks: `?` for `*`, surplus commas, and a range that ends on Sunday."""
+    terms = [term.replace("?", "*") for term in field.upper().split(",") if term]
+    return ",".join(term if term.startswith(("SUN-", "0-")) else term.replace("-SUN", "-7") for term in terms) or field
 
 
 def _window_intervals(window: str, around: datetime) -> Iterator[tuple[datetime, datetime]]:

@@ -48,7 +48,7 @@ class ScheduleSpec(SpecModel):
 
     cron: Annotated[
         Annotated[str, Meta(max_length=100)] | None,
-        "A cron expression (minute, hour, day of the month, month, day of the week), or a shortcut such as @daily.",
+        "A CronJob's schedule: minute, hour, day, month and weekday; @daily and the like; or @every 90m (from 1970).",
     ] = None
     at: Annotated[
         Annotated[str, Meta(max_length=40), Constraint(_is_iso_datetime, "a date and a time, such as 2027-01-31T14:30")]

@@ -70,10 +70,10 @@ def test_nothing_is_due_in_the_past_during_a_repeated_hour(timing: ScheduleTimin
     assert next_due_ms(ScheduleTiming(cron="30 2 * * *", time_zone="Europe/Berlin"), now, "") == _ms(2027, 11, 1, 1, 30)
 
 
-def test_cron_macros_are_accepted_except_every() -> None:
+def test_cron_macros_are_accepted() -> None:
     assert next_due_ms(ScheduleTiming(cron="@hourly"), _ms(2027, 1, 1, 10, 5), "") == _ms(2027, 1, 1, 11)
-    with pytest.raises(ValueError, match="'@every 2m', expected five fields, or a word such as @daily"):
-        next_due_ms(ScheduleTiming(cron="@every 2m"), 0, "")
+    with pytest.raises(ValueError, match="'@reboot', expected five fields, or a word such as @daily"):
+        next_due_ms(ScheduleTiming(cron="@reboot"), 0, "")
 
 
 def test_a_single_start_time_is_due_once() -> None:
@@ -134,8 +134,57 @@ def test_a_window_over_midnight_belongs_to_the_day_on_which_it_opens() -> None:
     assert due_times[-1] > _ms(2027, 1, 2)  # The window is still open after midnight.
 
 
+def _due_times(cron: str) -> list[int]:
+    times = [_ms(2027, 1, 1)]
+    for _ in range(20):
+        times.append(next_due_ms(ScheduleTiming(cron=cron), times[-1], ""))
+    return times
+
+
 @pytest.mark.parametrize(
-    "cron", ["61 * * * *", "every day", "* * * * * *", "0 0 */15 * MON#2", "*/90 * * * *", "0 */36 * * *"]
+    ("cron", "equivalent"),
+    [
+        ("0 3 ? * mon", "0 3 * * 1"),
+        ("0 3 15 * ?", "0 3 15 * *"),
+        ("?/20 ? ? ? ?", "0,20,40 * * * *"),
+        ("0 3,,15, * * *", "0 3,15 * * *"),
+        ("0 3 * * SAT-SUN", "0 3 * * 0,6"),
+        ("0 3 * * sun-sun", "0 3 * * 0"),
+        ("*/90 * * * *", "0 * * * *"),
+        ("0 */36 * * *", "0 0 * * *"),
+        ("@every 6h", "0 */6 * * *"),
+        ("@every .25h4m60s999ms", "*/20 * * * *"),
+    ],
+)
+def test_the_schedule_of_a_cron_job_is_accepted(cron: str, equivalent: str) -> None:
+    assert _due_times(cron) == _due_times(equivalent)
+
+
+def test_an_interval_need_not_divide_a_day_and_skips_what_was_missed() -> None:
+    times = _due_times("@every 7h30s")
+    assert {later - earlier for earlier, later in pairwise(times[1:])} == {(7 * 3600 + 30) * 1000}
+    assert latest_due_ms(ScheduleTiming(cron="@every 7h30s"), times[1], times[-1] + 1) == times[-1]
+
+
+@pytest.mark.parametrize("cron", ["CRON_TZ=Europe/Berlin 0 3 * * *", "TZ=UTC @daily"])
+def test_a_time_zone_in_a_cron_line_is_refused_as_kubernetes_does(cron: str) -> None:
+    with pytest.raises(ValueError, match="`timeZone`"):
+        next_due_ms(ScheduleTiming(cron=cron), 0, "")
+
+
+@pytest.mark.parametrize(
+    "cron",
+    [
+        "61 * * * *",
+        "every day",
+        "* * * * * *",
+        "0 0 */15 * MON#2",
+        ", * * * *",
+        "@every ",
+        "@every 1d",
+        "@every -1h",
+        "@every 99999999h",
+    ],
 )
 def test_an_invalid_cron_line_is_refused(cron: str) -> None:
     with pytest.raises(ValueError, match="cron line"):
