@@ -1,22 +1,24 @@
 """A minimal Kubernetes API client that authenticates with the pod's service account.
 
-Every request goes through `Kubernetes.request` and is never retried. The client is synchronous and uses only the
-standard library, so that raftchaos's watchdog process can use it to revert faults. Asynchronous code calls the client
-in a thread.
+Every request but a watch goes through `Kubernetes.request`, which pages through lists and never retries. The client is
+synchronous and uses only the standard library, so that raftchaos's watchdog process can use it to revert faults.
+Asynchronous code calls the client in a thread.
 """
 
+import contextlib
 import json
 import os
+import re
 import ssl
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
-from urllib.parse import urlencode, urlsplit
+from urllib.parse import parse_qs, urlencode, urlsplit
 
 from raftchaos._version import VERSION
 from raftchaos.common.errors import ApiServerFailed, UsageError
-from raftchaos.common.network.blocking_http import HttpEndpoint, fetch
+from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint, fetch
 from raftchaos.common.network.client_tls import verifying_context
 
 SERVICE_ACCOUNT: Final = Path("/var/run/secrets/kubernetes.io/serviceaccount")
@@ -33,7 +35,11 @@ FIELD_MANAGER: Final = "raftchaos"
 
 _METHODS_THAT_WRITE_FIELDS: Final = ("POST", "PUT", "PATCH")
 _TIMEOUT_SECONDS: Final = 5.0  # The API server usually responds within milliseconds.
-_MAX_RESPONSE_BYTES: Final = 32 * 1024 * 1024  # This is enough for a few thousand pods.
+_MAX_RESPONSE_BYTES: Final = 32 * 1024 * 1024  # This applies to each page of a list, and to each event of a watch.
+_PAGE_SIZE: Final = 500  # As in kubectl.
+_COLLECTION_PATH: Final = re.compile(r"/(?:api|apis/[^/]+)/[^/]+(?:/namespaces/[^/]+)?/[^/]+")
+"""The path of a list, such as /api/v1/nodes or /apis/apps/v1/namespaces/shop/deployments."""
+_WATCH_SECONDS: Final = 30  # A connection that breaks silently is noticed after about this time.
 
 Json = dict[str, Any]
 
@@ -147,6 +153,11 @@ def parse_json_object(data: bytes) -> Json:
     return document
 
 
+def _with_query(path: str, query: Mapping[str, object]) -> str:
+    separator = "&" if "?" in path else "?"
+    return f"{path}{separator}{urlencode(query)}"
+
+
 @dataclass(frozen=True, slots=True)
 class Kubernetes:
     """A client for one API server."""
@@ -163,10 +174,62 @@ class Kubernetes:
         return self.request("GET", path)
 
     def request(self, method: str, path: str, body: object = None, content_type: str = "application/json") -> Json:
-        """Send one request with an optional JSON body, and return the parsed response. Raises ApiServerFailed."""
+        """Send a request with an optional JSON body, and return the parsed response. Raises ApiServerFailed.
+
+        A list is read in pages, which all show the same moment, and is returned whole. A path with its own `limit` gets
+        only one page.
+        """
+        location = urlsplit(path)
+        if method == "GET" and _COLLECTION_PATH.fullmatch(location.path) and "limit" not in parse_qs(location.query):
+            return self._read_pages(path)
         if method in _METHODS_THAT_WRITE_FIELDS:
-            separator = "&" if "?" in path else "?"
-            path += f"{separator}fieldManager={FIELD_MANAGER}"
+            path = _with_query(path, {"fieldManager": FIELD_MANAGER})
+        return self._send(method, path, body, content_type)
+
+    def watch(self, path: str, version: str) -> Iterator[tuple[str, Json]]:
+        """Yield the type and the object of each event of a list after a resource version, for about half a minute.
+
+        The types are ADDED, MODIFIED, DELETED and BOOKMARK, whose object has only a newer version.
+
+        Raises:
+            ApiServerFailed: The watch failed. The status is 410 if the version is too old.
+        """
+        query = {"watch": 1, "resourceVersion": version, "allowWatchBookmarks": 1, "timeoutSeconds": _WATCH_SECONDS}
+        try:
+            for line in self._stream_lines(_with_query(path, query)):
+                event = parse_json_object(line)
+                if event["type"] == "ERROR":
+                    raise error_from_response(event["object"].get("code", 500), json.dumps(event["object"]).encode())
+                yield event["type"], event["object"]
+        except (OSError, ValueError) as error:
+            raise self.connection_error(str(error) or type(error).__name__) from error
+
+    def _stream_lines(self, path: str) -> Iterator[bytes]:
+        url = urlsplit(self.url)
+        endpoint = HttpEndpoint(url.netloc, self.tls_context())
+        with contextlib.closing(BlockingConnection(endpoint, _WATCH_SECONDS + self.timeout)) as connection:
+            connection.connect()
+            status = connection.send_request("GET", url.path + path, self.headers(), None).status
+            if status >= 300:
+                raise error_from_response(status, connection.read_body(self.max_response_bytes))
+            partial_line = b""
+            while chunk := connection.read_chunk():
+                *lines, partial_line = (partial_line + chunk).split(b"\n")
+                yield from lines
+                if len(partial_line) > self.max_response_bytes:
+                    raise ApiServerFailed(f"a watch event is larger than {self.max_response_bytes} bytes")
+
+    def _read_pages(self, path: str) -> Json:
+        items: list[Json] = []
+        query: dict[str, object] = {"limit": _PAGE_SIZE}
+        while True:
+            page = self._send("GET", _with_query(path, query))
+            items += page.get("items") or ()
+            query["continue"] = page.get("metadata", {}).get("continue")
+            if not query["continue"]:
+                return {**page, "items": items}
+
+    def _send(self, method: str, path: str, body: object = None, content_type: str = "application/json") -> Json:
         try:
             url = urlsplit(self.url)
             response = fetch(

@@ -4,6 +4,7 @@ The addresses come from EndpointSlices and the engine's published ports. Connect
 are gone, and knows nothing of docker-proxy.
 """
 
+import functools
 import threading
 import time
 from collections.abc import Iterable, Mapping, Sequence
@@ -14,6 +15,7 @@ from raftchaos.common.errors import RaftchaosError
 from raftchaos.common.network.container_engine import COMPOSE_PROJECT_LABEL, RunningContainer
 from raftchaos.common.network.kubernetes import Json, Kubernetes, in_cluster_url, kubelet_uid
 from raftchaos.common.network.tcp_address import TcpAddress
+from raftchaos.common.network.watched_list import WatchedList
 from raftchaos.faults.discovery import workloads
 from raftchaos.faults.discovery.naming import NO_CONTAINERS, ContainerCatalog, ServiceName
 from raftchaos.faults.machine.containers import engine_sockets, read_image_ids, running_containers
@@ -22,7 +24,7 @@ from raftchaos.faults.results.inventory import AddressTranslation, DiscoveryGap,
 _KUBERNETES_CACHE_SECONDS: Final = 2.0
 """Limits the load on the API server, which every node asks for as long as a fault follows a service."""
 _FROM_WATCH_CACHE: Final = "resourceVersion=0"
-"""The query that lets the API server answer from its memory instead of from etcd."""
+"""The query that lets the API server answer from its memory. It then ignores pages, so only small lists use it."""
 
 
 class ContainerReader:
@@ -66,9 +68,17 @@ class ContainerReader:
         return kubernetes_catalog(
             node=server.get(f"/api/v1/nodes/{self._kubernetes_node}?{_FROM_WATCH_CACHE}"),
             pods=server.get(f"/api/v1/pods?{on_this_node}&{_FROM_WATCH_CACHE}")["items"],
-            services=server.get(f"/api/v1/services?{_FROM_WATCH_CACHE}")["items"],
-            endpoint_slices=server.get(f"/apis/discovery.k8s.io/v1/endpointslices?{_FROM_WATCH_CACHE}")["items"] or (),
+            services=self._services.read(),
+            endpoint_slices=self._endpoint_slices.read(),
         )
+
+    @functools.cached_property
+    def _services(self) -> WatchedList:
+        return WatchedList(Kubernetes(in_cluster_url()), "/api/v1/services")
+
+    @functools.cached_property
+    def _endpoint_slices(self) -> WatchedList:
+        return WatchedList(Kubernetes(in_cluster_url()), "/apis/discovery.k8s.io/v1/endpointslices")
 
 
 def kubernetes_catalog(

@@ -8,7 +8,8 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any
 from urllib.parse import urlencode
 
-from raftchaos.common.network.kubernetes import Kubernetes
+from raftchaos.common.identity.service_accounts import NAMESPACE
+from raftchaos.common.network.kubernetes import Json, Kubernetes, list_pods
 from raftchaos.common.schema.base import SpecModel
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.kubernetes.authorization import check_user
@@ -62,16 +63,34 @@ def _namespaces_of_hosts(server: Kubernetes, hosts: Collection[str]) -> Iterator
     """
     resolved_addresses = [network.network_address for network in host_resolver.resolve_names_blocking(hosts)]
     addresses = {getattr(address, "ipv4_mapped", None) or address for address in resolved_addresses}
-    for address in addresses:
-        if address.is_loopback or address.is_unspecified:
-            yield ""
-        for pod in server.get(f"/api/v1/pods?{urlencode({'fieldSelector': f'status.podIP={address}'})}")["items"]:
-            if address in _parse_addresses(pod_ip["ip"] for pod_ip in pod["status"].get("podIPs") or ()):
-                yield "" if pod["spec"].get("hostNetwork") else pod["metadata"]["namespace"]
+    if any(address.is_loopback or address.is_unspecified for address in addresses):
+        yield ""
+    for pod in _candidate_pods(server, addresses):
+        if addresses.intersection(_pod_addresses(pod)):
+            yield "" if pod["spec"].get("hostNetwork") else pod["metadata"]["namespace"]
     services = server.get("/api/v1/services")["items"] if addresses else ()
     for service in services:
         if addresses & _parse_addresses(service["spec"].get("clusterIPs") or ()):
             yield service["metadata"]["namespace"]
+
+
+def _candidate_pods(server: Kubernetes, addresses: Collection[Address]) -> Iterator[Json]:
+    """Yield the pods that may have one of the addresses.
+
+    Kubernetes selects pods only by their first address. So all pods are candidates for an address of the second family
+    of a dual-stack cluster, which the peers' own pods reveal.
+    """
+    own_pods = list_pods(server, NAMESPACE, {}) if addresses else []
+    second_versions = {address.version for pod in own_pods for address in _pod_addresses(pod)[1:]}
+    if any(address.version in second_versions for address in addresses):
+        yield from server.get("/api/v1/pods")["items"]
+        return
+    for address in addresses:
+        yield from server.get(f"/api/v1/pods?{urlencode({'fieldSelector': f'status.podIP={address}'})}")["items"]
+
+
+def _pod_addresses(pod: Json) -> list[Address]:
+    return [ip_address(entry["ip"]) for entry in pod["status"].get("podIPs") or ()]
 
 
 def _parse_addresses(texts: Iterable[str]) -> set[Address]:
