@@ -3,6 +3,7 @@
 from collections.abc import Mapping
 from enum import StrEnum
 from typing import Annotated, Final
+lazy import hashlib
 
 from msgspec import Meta, field
 
@@ -13,6 +14,19 @@ NODE_LABEL: Final = "kubernetes-node"
 """The label on a peer whose value is the name of the Kubernetes node that the peer runs on."""
 CONTROL_PLANE_LABEL: Final = "raftchaos.io/control-plane"
 """The label that a peer on a control-plane node of Kubernetes gives itself. Its value is a `ControlPlane`."""
+_NODE_DIGEST_DIGITS: Final = 10  # Two of 5,000 nodes share a digest in one of about 90,000 clusters.
+
+
+def peer_name_of(kubernetes_node: str) -> str:
+    """Return the name of the peer on a Kubernetes node: the node's name, with hyphens in place of dots.
+
+    A node's name may have 253 characters. One that is too long for a peer is cut, and ends in a digest of the whole.
+    """
+    name = kubernetes_node.replace(".", "-")
+    if len(name) <= limits.MAX_NAME_LENGTH:
+        return name
+    suffix = "-" + hashlib.sha256(kubernetes_node.encode()).hexdigest()[:_NODE_DIGEST_DIGITS]
+    return name[: limits.MAX_NAME_LENGTH - len(suffix)] + suffix
 
 
 class ControlPlane(StrEnum):

@@ -38,6 +38,7 @@ from raftchaos.common.schema.names import sanitize_name
 from raftchaos.common.system import portability
 from raftchaos.common.system.files import absolute_path, read_text
 lazy from raftchaos.analytics.results.recorded_metrics import parse_objectives
+lazy from raftchaos.common.node_selection import NODE_LABEL, peer_name_of
 lazy from raftchaos.common.schema.errors import Origin, Problems, format_value
 lazy from raftchaos.common.schema.names import LABEL_RULE, NAME_RULE, PROXY_NAME_RULE, is_label, is_name, is_proxy_name
 lazy from raftchaos.common.schema.violations import DuplicateName, InvalidValue, UnknownField, Violation, WrongType
@@ -174,6 +175,9 @@ def peer_settings(
     entries = (*(config or {}).items(), *flags.items())
     values = {key: value for key, value in entries if value not in (None, "", (), [])}
     values["toxiproxy-token"] = os.environ.get(TOXIPROXY_TOKEN_VARIABLE, "")
+    kubernetes_node = _parse_labels(values.get("label", {})).get(NODE_LABEL)
+    if kubernetes_node and values.get("kubernetes-auth") and values.get("observer"):
+        values.setdefault("name", peer_name_of(kubernetes_node))  # The voters admit it under no other name.
     name = values.setdefault("name", default_name())
     check_name(name, "--name")
     # Compute the default directory only when needed, because doing so fails for a user without a home directory.

@@ -30,7 +30,7 @@ spec:
       containers:
         - name: operator
           image: raftchaos:0.6.0
-          command: [raftchaos, operator, run, --kubernetes-auth, --listen, "0.0.0.0:9443",
+          command: [raftchaos, operator, run, --kubernetes-auth, --listen, "[::]:9443",
             --objectives, /etc/raftchaos/objectives.yaml, --discover, /etc/raftchaos/discover.yaml]
           env:
             - name: RAFTCHAOS_PEER

@@ -8,6 +8,20 @@ spec: # the names of the peers, by which they find each other also before they a
   selector: {app.kubernetes.io/name: raftchaos}
   ports: [{name: api, port: 7480}, {name: raft, port: 7481}]
 ---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {name: raftchaos-voter-count, namespace: raftchaos}
+rules:
+  # Learn how many peers are to vote.
+  - {apiGroups: [apps], resources: [statefulsets/scale], resourceNames: [raftchaos], verbs: [get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: raftchaos-voter-count, namespace: raftchaos}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: raftchaos-voter-count}
+subjects:
+  - {kind: ServiceAccount, name: raftchaos, namespace: raftchaos}
+---
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {name: raftchaos, namespace: raftchaos, labels: {app.kubernetes.io/name: raftchaos}}
@@ -42,7 +56,7 @@ spec:
               # A peer refuses keys that its group can read. Some storage drivers apply fsGroup whatever the policy says.
               [ ! -d /data/peer ] || chmod -R go= /data/peer
               exec raftchaos peer --name "$HOSTNAME" --data-dir /data/peer \
-                --listen 0.0.0.0:7480 --raft-listen 0.0.0.0:7481 --advertise "$HOSTNAME.raftchaos.raftchaos.svc" \
+                --listen "[::]:7480" --raft-listen "[::]:7481" --advertise "$HOSTNAME.raftchaos.raftchaos.svc" \
                 --kubernetes-auth --join raftchaos.raftchaos.svc:7480
           ports: [{name: api, containerPort: 7480}, {name: raft, containerPort: 7481}]
           # A peer listens only once it has joined, for which it may have to wait for the first pod.

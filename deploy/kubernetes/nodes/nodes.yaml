@@ -22,7 +22,8 @@ kind: ClusterRole
 metadata: {name: raftchaos-node}
 rules:
   # discover, and faults with `dependency`: see to which pods the addresses of a service lead.
-  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list]}
+  - {apiGroups: [discovery.k8s.io], resources: [endpointslices], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [services], verbs: [watch]}
   # The `service` probe: see why the kubelet has killed a container, or taken a pod out of its Services.
   - {apiGroups: [""], resources: [events], verbs: [list]}
   # pod_kill deletes pods; pod_failure gives them other images.
@@ -94,8 +95,8 @@ spec:
           command: [/bin/sh, -c]
           args:
             - |
-              exec raftchaos peer --observer --name "$(echo "$NODE" | tr . -)" --label kubernetes-node="$NODE" \
-                --listen 0.0.0.0:7480 --raft-listen 0.0.0.0:7481 --advertise "$ADDRESS" \
+              exec raftchaos peer --observer --label kubernetes-node="$NODE" \
+                --listen "[::]:7480" --raft-listen "[::]:7481" --advertise "$ADDRESS" \
                 --data-dir /data/peer --kubernetes-auth --join raftchaos.raftchaos.svc:7480
           env:
             - {name: NODE, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}

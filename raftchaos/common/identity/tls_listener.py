@@ -21,6 +21,7 @@ from functools import partial
 from typing import Final, cast
 
 from raftchaos.common import limits
+from raftchaos.common.network.address import listening_hosts
 
 log = logging.getLogger(__name__)
 
@@ -81,17 +82,21 @@ class TlsListener:
     async def start(self, host: str, port: int, *, backlog: int) -> int:
         """Listen on every address of the host, and return the port. Raises OSError."""
         loop = asyncio.get_running_loop()
-        address_infos = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        address_infos = []
+        for bound_host in listening_hosts(host):
+            address_infos += await loop.getaddrinfo(bound_host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
+        sockets = []
         with contextlib.ExitStack() as cleanup:
-            sockets = [
-                cleanup.enter_context(_create_listening_socket(family, address, backlog))
-                for family, _, _, _, address in dict.fromkeys(address_infos)
-            ]
+            for family, _, _, _, address in dict.fromkeys(address_infos):
+                sock = cleanup.enter_context(
+                    _create_listening_socket(family, (address[0], port, *address[2:]), backlog)
+                )
+                sockets.append(sock)
+                port = sock.getsockname()[1]  # If the kernel has chosen the port, the other sockets take the same.
             cleanup.pop_all()
         for sock in sockets:
             self.adopt(sock)
-        _, bound_port, *_ = sockets[0].getsockname()
-        return int(bound_port)
+        return port
 
     def adopt(self, sock: socket.socket) -> None:
         """Take ownership of a non-blocking, listening socket, and accept connections from it."""

@@ -8,8 +8,8 @@ from typing import Final
 
 from raftchaos.common import limits
 
-MAX_LABEL_LENGTH: Final = 128
-"""The maximum length of the key or the value of a label."""
+MAX_LABEL_LENGTH: Final = 253
+"""The maximum length of the key or the value of a label. A value may be the name of a Kubernetes node."""
 NAME_RULE: Final = f"a name of at most {limits.MAX_NAME_LENGTH} lower-case letters, digits and inner hyphens"
 PROXY_NAME_RULE: Final = f"a name of at most {limits.MAX_PROXY_NAME_LENGTH} letters, digits, and inner . _ : -"
 POD_NAME_RULE: Final = f"a name of at most {limits.MAX_POD_NAME_LENGTH} lower-case letters, digits, and inner . and -"

@@ -19,6 +19,7 @@ from raftchaos.common.identity.callers import SERVICE_ACCOUNT, Caller
 from raftchaos.common.identity.roles import Role
 from raftchaos.common.identity.service_accounts import AUDIENCE, NAMESPACE
 from raftchaos.common.network.kubernetes import Json, Kubernetes
+from raftchaos.common.node_selection import NODE_LABEL, peer_name_of
 from raftchaos.common.system.clock import Clock
 
 PERMISSION_GROUP: Final = "access.raftchaos.io"
@@ -92,14 +93,14 @@ class AccountReviewer:
         """Return the caller that presents a token in a join request, if the request has the name that is its due."""
         if body.observer:
             pod = await self._review(token, Permission.JOIN_AS_OBSERVER)
-            allowed_name = (await self._node_of(pod)).replace(".", "-")
+            allowed_name = peer_name_of(await self._node_of(pod))
         else:
             pod = await self._review(token, Permission.JOIN_AS_VOTER)
             allowed_name = pod.name
         if body.name != allowed_name:
             raise Forbidden(
                 f"the pod {pod.namespace}/{pod.name} may join only as {allowed_name}, not as {body.name}",
-                hint="name a voter after its pod, and an observer after its node, with hyphens in place of dots",
+                hint=f"name a voter after its pod; give an observer no --name, but --label {NODE_LABEL}=NODE",
             )
         return pod.as_caller(Role.VIEWER, address)
 

@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError, UsageError
 from raftchaos.common.identity.tls_listener import TlsListener, guard_protocol_factory
-from raftchaos.common.network.address import parse_address
+from raftchaos.common.network.address import listening_hosts, parse_address
 from raftchaos.common.system.clock import Backoff
 from raftchaos.common.text import shorten_message
 from raftchaos.raft import codec
@@ -181,7 +181,9 @@ class TcpNetwork:
                 await self._tls_server.start(host, port, backlog=limits.MAX_OPEN_HANDSHAKES)
             else:
                 factory = guard_protocol_factory(factory)
-                self._plain_server = await loop.create_server(factory, host, port, backlog=limits.MAX_OPEN_HANDSHAKES)
+                self._plain_server = await loop.create_server(
+                    factory, listening_hosts(host), port, backlog=limits.MAX_OPEN_HANDSHAKES
+                )
         except OSError as error:
             raise HostEnvironmentError(
                 f"cannot listen for other peers on {self._listen_address}: {error.strerror or error}",

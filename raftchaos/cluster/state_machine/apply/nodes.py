@@ -35,6 +35,7 @@ from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.names import is_label, is_name, is_proxy_name
 from raftchaos.common.text import shorten_message
 
+_MAX_LABEL_LENGTH_BEFORE_0_6 = 128
 _MAX_ADDRESS_LENGTH = 300
 _MAX_VERSION_LENGTH = 64
 _SHA256_HEX_LENGTH = 64
@@ -114,7 +115,7 @@ def _update_former_nodes(transaction: Transaction, admitted_node: Node) -> None:
 
 def register_node(transaction: Transaction, command: commands.RegisterNode) -> CommandResult:
     """Register a new incarnation of a peer, which replaces any earlier one."""
-    problem = _registration_problem(command)
+    problem = _registration_problem(command, is_before_0_6=transaction.context.is_before_0_6)
     if problem:
         return results.refuse(results.USAGE, problem)
     existing = transaction.nodes.get(command.name)
@@ -391,12 +392,14 @@ def _identity_problem(command: commands.AdmitNode | commands.RegisterNode) -> st
     return next((problem for passed, problem in checks if not passed), None)
 
 
-def _registration_problem(command: commands.RegisterNode) -> str | None:
+def _registration_problem(command: commands.RegisterNode, *, is_before_0_6: bool) -> str | None:
     """Return why a registration is invalid, or None."""
+    label_texts = [text for label in command.labels.items() for text in label]
     checks: list[tuple[Any, str]] = [
         (command.incarnation > 0, "the incarnation must be at least 1"),
         (len(command.labels) <= limits.MAX_LABELS, f"the node has more than {limits.MAX_LABELS} labels"),
-        (all(is_label(text) for label in command.labels.items() for text in label), "invalid label"),
+        (all(map(is_label, label_texts)), "invalid label"),
+        (not is_before_0_6 or all(len(text) <= _MAX_LABEL_LENGTH_BEFORE_0_6 for text in label_texts), "invalid label"),
         (len(command.capabilities) <= limits.MAX_PROXIES, "the node has too many capabilities"),
         (
             all(0 < len(capability) <= limits.MAX_NAME_LENGTH for capability in command.capabilities),

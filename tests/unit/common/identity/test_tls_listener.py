@@ -1,8 +1,9 @@
-"""Tests of the TLS listener under a burst of connections."""
+"""Tests of the TLS listener under a burst of connections, and of the addresses at which it listens."""
 
 import asyncio
 import socket
 from pathlib import Path
+from typing import Any
 
 from raftchaos.common.identity.certificates import CertificateAuthority
 from raftchaos.common.identity.tls import PeerTlsContexts
@@ -43,6 +44,21 @@ async def test_a_burst_leaves_no_more_pending_handshakes_than_the_limit(tmp_path
         await asyncio.gather(*readers)
     for client in clients:
         client.close()
+
+
+async def test_the_ipv6_wildcard_accepts_both_families_and_reports_plain_ipv4_addresses(tmp_path: Path) -> None:
+    contexts = PeerTlsContexts(*peer_files(tmp_path / "peer", CertificateAuthority.create(CLUSTER), "node-1"))
+    clients: asyncio.Queue[Any] = asyncio.Queue()
+    listener = TlsListener(
+        contexts.api, asyncio.Protocol, on_handshake_error=lambda address, _: clients.put_nowait(address)
+    )
+    port = await listener.start("::", 0, backlog=BURST)
+    for host in ("127.0.0.1", "::1"):
+        with socket.create_connection((host, port), 5) as client:
+            client.sendall(b"\x16 is no handshake")
+            assert (await asyncio.wait_for(clients.get(), 10))[0] == host
+    listener.close()
+    await listener.wait_closed()
 
 
 async def _until_closed(client: socket.socket) -> None:
