@@ -4,7 +4,10 @@ import json
 
 from raftchaos.analytics.objective_file import ObjectiveFile
 from raftchaos.analytics.resources.catalog import DiscoveryFile
+from raftchaos.common import limits
 from raftchaos.common.schema.json_schema import schema_of
+from raftchaos.common.schema.names import NAME_PATTERN
+from raftchaos.monitoring.notifiers.config import NOTIFIER_TYPES, WEBHOOK
 from raftchaos.probes.catalog.base import SecretReference
 
 
@@ -23,10 +26,30 @@ def helm_values_schema() -> str:
     properties = {
         "discover": discover,
         "objectives": objectives,
+        "notifiers": {"type": "array", "maxItems": limits.MAX_NOTIFIERS, "items": _notifier_schema()},
         "imagePullSecrets": {"type": "array", "items": _closed_object(name={"type": "string"})},
         **dict.fromkeys(("voterPods", "operatorPods", "nodePods"), _pod_schema()),
     }
     return json.dumps({"type": "object", "properties": properties}, indent=2) + "\n"
+
+
+def _notifier_schema() -> dict[str, object]:
+    """Return the schema of one notifier. Slack's URL is a secret, so only a webhook has its URL in the values."""
+    text = {"type": "string", "minLength": 1}
+    notifier = _closed_object(
+        name={"type": "string", "pattern": f"^{NAME_PATTERN}$", "maxLength": limits.MAX_NAME_LENGTH},
+        type={"enum": list(NOTIFIER_TYPES)},
+        url={"type": "string", "pattern": r"^https://[^/@\s]+(/\S*)?$", "maxLength": limits.MAX_PROBE_TEXT_LENGTH},
+        secretKeyRef={**_closed_object(name=text, key=text), "required": ["name", "key"]},
+        only={"enum": ["failures"]},
+    )
+    return {
+        **notifier,
+        "required": ["name", "type", "secretKeyRef"],
+        "if": {"properties": {"type": {"const": WEBHOOK}}},
+        "then": {"required": ["url"]},
+        "else": {"properties": {"url": False}},
+    }
 
 
 def _pod_schema() -> dict[str, object]:

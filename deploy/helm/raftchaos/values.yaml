@@ -5,7 +5,6 @@ image: raftchaos:0.6.0
 imagePullSecrets: []
 
 # Peers that vote: 1, 3, 5 or 7. One is enough to try it; three survive the loss of one.
-# To go beyond three later, or back, also run `raftchaos autopilot set --voters N`.
 voters: 3
 
 # Operators, of which one acts.
@@ -37,6 +36,12 @@ objectives: []
 #    prometheus: http://prometheus.monitoring:9090
 #    query: sum(rate(checkout_errors_total[1m])) / sum(rate(checkout_requests_total[1m]))
 #    below: 0.01
+
+# Receivers of warnings, verdicts and the summaries of suites; see docs/guides/alerts.md. `secretKeyRef` names a Secret in
+# the namespace raftchaos, and its key with Slack's URL or the webhook's secret. The voters read it when they start.
+notifiers: []
+#  - {name: chat, type: slack, secretKeyRef: {name: slack, key: url}, only: failures}
+#  - {name: own, type: webhook, url: "https://example.com/hooks/chaos", secretKeyRef: {name: hook, key: secret}}
 
 # For each host, a Secret in the namespace raftchaos. The voters may send its keys to that host, as {valueFrom: KEY}.
 secrets: {}

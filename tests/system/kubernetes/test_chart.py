@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -10,6 +11,8 @@ import yaml
 from raftchaos.analytics.objective_file import read_model, read_objectives
 from raftchaos.analytics.resources.catalog import DiscoveryFile
 from raftchaos.analytics.spec.objective import PrometheusSource
+from raftchaos.monitoring.notifiers.config import NotifierSettings, notifier_settings
+from raftchaos.node.config import parse_config
 from tests.support.real_kubernetes.api_server import DEPLOY, render_manifests
 from tests.support.real_kubernetes.control_plane import missing_program_requirement, program
 from tests.support.requirements import require
@@ -96,7 +99,7 @@ def test_all_pods_get_the_pull_secrets_and_the_observers_can_do_without_tolerati
 
 def test_the_values_of_0_4_0_suffice() -> None:
     """`helm upgrade --reuse-values` leaves out the defaults of the values that were added since."""
-    without_new_values = "imagePullSecrets=null,voterPods=null,operatorPods=null,nodePods=null"
+    without_new_values = "imagePullSecrets=null,voterPods=null,operatorPods=null,nodePods=null,notifiers=null"
     assert objects(helm("template", "--set", without_new_values).stdout) == objects(helm("template").stdout) != {}
 
 
@@ -105,7 +108,6 @@ def test_all_pods_of_the_stateful_set_vote_and_no_others() -> None:
     peers = resources["StatefulSet", "raftchaos"]["spec"]
     (voter_script,) = peers["template"]["spec"]["containers"][0]["args"]
     assert peers["replicas"] == 5
-    assert " --voters 5 " in voter_script
     assert "--observer" not in voter_script
     (node_script,) = resources["DaemonSet", "raftchaos-node"]["spec"]["template"]["spec"]["containers"][0]["args"]
     assert "raftchaos peer --observer " in node_script
@@ -141,3 +143,34 @@ def test_the_operator_reads_the_discovery_as_it_is_in_the_values() -> None:
     catalog = read_model(DiscoveryFile, text, "values").catalog
     assert (catalog.limits, float(catalog.resources[0].capacity or 0)) == ({"volumes": 0.8}, 5_000_000)
     assert "prometheus" in helm("template", "--set", "discover.prometheus=https://a:b@c").stderr
+
+
+SLACK = {"name": "chat", "type": "slack", "secretKeyRef": {"name": "slack", "key": "url"}, "only": "failures"}
+WEBHOOK = {"name": "own", "type": "webhook", "url": "https://a.example/b", "secretKeyRef": {"name": "own", "key": "k"}}
+
+
+def test_the_voters_read_the_notifiers_as_they_are_in_the_values() -> None:
+    resources = objects(helm("template", "--set-json", f"notifiers={json.dumps([SLACK, WEBHOOK])}").stdout)
+    annotations = resources["StatefulSet", "raftchaos"]["spec"]["template"]["metadata"]["annotations"]
+    settings = parse_config(annotations["raftchaos.io/settings"], Path("peer.yaml"))
+    assert notifier_settings(settings["notifiers"]) == (
+        NotifierSettings("chat", "slack", "", "/run/notifiers/chat.secret", only_failures=True),
+        NotifierSettings("own", "webhook", "https://a.example/b", "/run/notifiers/own.secret"),
+    )
+
+
+@pytest.mark.parametrize(
+    ("notifiers", "word"),
+    [
+        ([{**SLACK, "url": "https://hooks.slack.com/services/secret"}], "url"),
+        ([{**WEBHOOK, "url": "https://user:password@a.example"}], "url"),
+        ([{**WEBHOOK, "url": "http://a.example"}], "url"),
+        ([{**SLACK, "type": "webhook"}], "url"),
+        ([{**SLACK, "secretKeyRef": {"name": "slack"}}], "key"),
+        ([SLACK, SLACK], "twice"),
+    ],
+)
+def test_helm_refuses_a_notifier_that_shows_a_secret_or_would_stop_the_voters(notifiers: list[Any], word: str) -> None:
+    result = helm("template", "--set-json", f"notifiers={json.dumps(notifiers)}")
+    assert result.returncode != 0
+    assert word in result.stderr

@@ -7,9 +7,6 @@
 {{- end }}
 {{- /* Further options, mounts and volumes of the voters. Any probe can read a world-readable file, so secrets get mode 0440. */}}
 {{- $options := ternary "" " --secrets /etc/raftchaos/secrets" (empty .Values.secrets) }}
-{{- if gt (int .Values.voters) 3 }}
-{{- $options = printf "%s --voters %v" $options .Values.voters }}
-{{- end }}
 {{- $mounts := list }}
 {{- $volumes := list }}
 {{- range $index, $host := keys (.Values.secrets | default dict) | sortAlpha }}
@@ -39,6 +36,9 @@
 {{- $_ := set $pod "volumes" (concat $pod.volumes $volumes) }}
 {{- $_ := set $container "volumeMounts" (concat $container.volumeMounts $mounts) }}
 {{- $_ := set $container "args" (first $container.args | replace `--name "$HOSTNAME"` (print `--name "$HOSTNAME"` $options) | list) }}
+{{- with $.Values.notifiers }}
+{{- include "raftchaos.addNotifiers" (list $resource.spec.template .) }}
+{{- end }}
 {{- end }}
 ---
 {{ toYaml $resource }}
