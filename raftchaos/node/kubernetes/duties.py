@@ -14,6 +14,7 @@ from raftchaos.node.kubernetes.account_review import AccountReviewer
 from raftchaos.node.kubernetes.authority_publisher import keep_authorities_published
 from raftchaos.node.kubernetes.node_role import NodeRole
 from raftchaos.node.kubernetes.orphan_cleanup import revert_for_lost_nodes
+from raftchaos.node.kubernetes.voter_count import follow_stateful_set
 
 
 class KubernetesDuties:
@@ -41,5 +42,6 @@ class KubernetesDuties:
         peer = self._peer
         if self._voter_account is not None:
             yield keep_authorities_published(peer, self._voter_account)
+            yield follow_stateful_set(peer, self._voter_account.server)
         if self.node_role is not None:
             yield revert_for_lost_nodes(peer.name, lambda: peer.state.nodes, peer.log.read_barrier)
