@@ -19,7 +19,7 @@ FAULT_ANNOTATION: Final = "raftchaos.io/fault"
 
 
 class FaultKind(StrEnum):
-    """A column of the result matrix: an event at a dependency."""
+    """A column of the result matrix: an event at a dependency, or at the service itself."""
 
     SLOW = "slow"
     ERRORS = "errors"
@@ -34,6 +34,9 @@ class FaultKind(StrEnum):
     DNS_FAILURE = "dns-failure"
     """All lookups of the service fail. It has one such cell, at the first dependency whose name it looks up."""
     START_DURING_OUTAGE = "start-during-outage"
+    EVICTION = "eviction"
+    """One of the service's own pods is evicted. Like the next, this cell has no dependency."""
+    ROLLOUT = "rollout"
 
 
 class CellPosition(ApiObject, frozen=True):

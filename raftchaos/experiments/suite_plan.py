@@ -38,6 +38,8 @@ class CellEvent(StrEnum):
     DNS_FAILS = "DNS fails"
     START_DURING_OUTAGE = "start during outage"
     ONE_INSTANCE = "one instance"
+    EVICTION = "eviction"
+    ROLLOUT = "rollout"
 
 
 EVENTS_OF_FAULTS: Final[Mapping[str, CellEvent]] = {
@@ -51,6 +53,8 @@ EVENTS_OF_FAULTS: Final[Mapping[str, CellEvent]] = {
     FaultKind.NEW_ADDRESS: CellEvent.NEW_ADDRESS,
     FaultKind.DNS_FAILURE: CellEvent.DNS_FAILS,
     FaultKind.START_DURING_OUTAGE: CellEvent.START_DURING_OUTAGE,
+    FaultKind.EVICTION: CellEvent.EVICTION,
+    FaultKind.ROLLOUT: CellEvent.ROLLOUT,
 }
 
 

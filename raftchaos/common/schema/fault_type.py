@@ -218,6 +218,8 @@ class FaultType(Struct, frozen=True, kw_only=True):
     """Whether the fault counts every open connection as affected, so that no effect means that there was none."""
     breaks_lookups: bool = False
     """Whether the fault makes lookups of names fail, so that no effect means that there was no lookup."""
+    replaces_pods: bool = False
+    """Whether Kubernetes replaces the pods of `service` as in its daily work, so that no request may fail."""
     consumed_resource: Resource = "other"
     """The resource whose amounts the counters `requested` and `reached` give."""
     competes_for_resource: bool = False

@@ -57,14 +57,15 @@ class Safety(SpecModel):
         "pods stay in their service.",
     ] = []
     allow: Annotated[
-        list[Literal["closeDatabaseConnections", "disableTls", "restartDependency", "restartService"]],
+        list[Literal["closeDatabaseConnections", "disableTls", "restartDependency", "restartService", "replacePods"]],
         UNIQUE_ITEMS,
         "Side effects that a proxy fault on pods, or a fault with `dependency` or `externalHost`, may have. "
         "closeDatabaseConnections: closes connections that are not known to be HTTP, which can lose a transaction; "
         "disableTls: makes a database's clients connect without TLS, so that their statements can be read; "
         "restartDependency: restarts the dependency that a step names, which affects all of its clients and may lose "
         "data; restartService: restarts the service that a step names, or the service of the experiment's cell if "
-        "it stays broken, which interrupts its clients and its work.",
+        "it stays broken, which interrupts its clients and its work; replacePods: evicts or rolls out the pods of the "
+        "workload that a step names.",
     ] = []
 
     def to_limits(self) -> SafetyLimits:

@@ -47,7 +47,7 @@ _Text = Annotated[str, Meta(min_length=1, max_length=MAX_CELL_TEXT_LENGTH), Cons
 _Line = Annotated[_Text, Constraint(str.isprintable, "a name on one line")]
 _Names = Annotated[list[_Line], ONE_OR_MORE, Meta(max_length=MAX_SERVICE_DEPENDENCIES), UNIQUE_ITEMS]
 _Consents = Annotated[
-    list[Literal["closeDatabaseConnections", "disableTls", "restartDependency", "restartService"]],
+    list[Literal["closeDatabaseConnections", "disableTls", "restartDependency", "restartService", "replacePods"]],
     ONE_OR_MORE,
     UNIQUE_ITEMS,
 ]

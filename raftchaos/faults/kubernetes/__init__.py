@@ -5,8 +5,12 @@ The undo step that reverts such a change is stored in a ConfigMap, so that the p
 this node is lost. These ConfigMaps form the *remote journal*.
 
 - `patch_fault` contains the base class of `node_cordon`, `node_drain`, `pod_failure` and `scale`.
-- `pod_kill` deletes pods. This fault cannot be reverted.
 - `remote_journal` stores and executes the undo steps of patch faults.
+
+The faults that end pods or containers cannot be reverted:
+
+- `pod_kill` deletes pods, and `pod_restart` restarts a container within its pod.
+- `replacement` contains the base class of `pod_evict` and `pod_rollout`. `eviction` serves `node_drain` too.
 
 Proxy faults reach a pod through a redirect: an nftables rule that sends connections to a proxy in the pod's network
 namespace.

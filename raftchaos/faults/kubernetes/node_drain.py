@@ -7,12 +7,11 @@ end counts as a miss, because a real drain would still be waiting for it.
 """
 
 import logging
-import re
 import time
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Final, NamedTuple
+from typing import Final
 
 from raftchaos.common.errors import ApiServerFailed, Refused
 from raftchaos.common.network.kubernetes import HTTP_NOT_FOUND, Json, Kubernetes, in_cluster_url
@@ -22,26 +21,13 @@ from raftchaos.faults.base import EndedInjections, Host, NodeContext
 from raftchaos.faults.catalog.node_drain import FAULT, NodeDrainParameters
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.kubernetes.authorization import ConsentChecker
+from raftchaos.faults.kubernetes.eviction import RETRY_SECONDS, Obstacle, evict, obstacle_for
 from raftchaos.faults.kubernetes.node_cordon import Cordon
 from raftchaos.proxy.results.coverage import UNMATCHED_COUNTER, MissCause
 
-_EVICTION_RETRY_SECONDS: Final = 5.0
-"""The delay before retrying an eviction that a PodDisruptionBudget has blocked."""
-_BUDGET_NAME: Final = re.compile(r"The disruption budget (\S+)")
-"""The name of the budget in a refusal. The API server provides it only as a part of this message."""
-
 log = logging.getLogger(__name__)
 
-
-class _Obstacle(NamedTuple):
-    """The reason why a pod is still on the node."""
-
-    cause: MissCause
-    source: str = ""
-    """The disruption budget as NAMESPACE/NAME, or the error message."""
-
-
-_NOT_ATTEMPTED: Final = _Obstacle(MissCause.EVICTION_FAILED)
+_NOT_ATTEMPTED: Final = Obstacle(MissCause.EVICTION_FAILED)
 
 
 @dataclass(slots=True)
@@ -56,7 +42,7 @@ class _Drain:
     evicted: set[str] = field(default_factory=set)
     exempt: set[str] = field(default_factory=set)
     """The pods that a drain leaves alone on purpose."""
-    remaining: dict[str, _Obstacle] = field(default_factory=dict)
+    remaining: dict[str, Obstacle] = field(default_factory=dict)
     """The pods that should have been evicted, as of the latest attempt."""
 
 
@@ -93,7 +79,7 @@ class NodeDrain(Cordon[NodeDrainParameters]):
         """
         active_drains = [drain for drain in self._drains.values() if drain.is_active]
         if active_drains and time.monotonic() >= self._next_eviction_at:
-            self._next_eviction_at = time.monotonic() + _EVICTION_RETRY_SECONDS
+            self._next_eviction_at = time.monotonic() + RETRY_SECONDS
             for drain in active_drains:
                 await run_blocking(self._evict_all, drain)
         return await super().ended_early()
@@ -168,31 +154,16 @@ def _try_to_evict(server: Kubernetes, consent: ConsentChecker, pod: Json, drain:
     uid = pod["metadata"]["uid"]
     try:
         consent.check_on_consenting_node(pod, drain.node.protected_namespaces)
-        _evict(server, pod)
+        evict(server, pod)
     except Refused:
         drain.exempt.add(uid)
     except ApiServerFailed as error:
         if error.status != HTTP_NOT_FOUND:  # Otherwise the pod is already gone.
-            drain.remaining[uid] = _obstacle_for(error, pod["metadata"]["namespace"])
+            drain.remaining[uid] = obstacle_for(error, pod["metadata"]["namespace"])
             return
     else:
         drain.evicted.add(uid)
     drain.remaining.pop(uid, None)
-
-
-def _evict(server: Kubernetes, pod: Json) -> None:
-    """Request a pod's eviction. Raises `ApiServerFailed`, for example if a PodDisruptionBudget blocks it."""
-    metadata = {name: pod["metadata"][name] for name in ("name", "namespace")}
-    path = f"/api/v1/namespaces/{metadata['namespace']}/pods/{metadata['name']}/eviction"
-    server.request("POST", path, {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata})
-
-
-def _obstacle_for(error: ApiServerFailed, namespace: str) -> _Obstacle:
-    """Return the obstacle that a failed eviction of a pod in a namespace stands for."""
-    for cause in error.causes:
-        if budget := _BUDGET_NAME.match(cause):
-            return _Obstacle(MissCause.DISRUPTION_BUDGET, f"{namespace}/{budget[1]}")
-    return _Obstacle(MissCause.EVICTION_FAILED, str(error))
 
 
 def make(host: Host) -> NodeDrain:

@@ -88,7 +88,7 @@ class TargetResolver:
             protected_namespaces=step.impersonation.protected_namespaces if step.impersonation else (),
             verdict_traffic=step.verdict_traffic,
             environment=step.environment,
-            restarted_services=step.restarted_services | step.also_restarted,
+            restarted_services=(step.restarted_services - step.restarted_in_pods) | step.also_restarted,
             is_poll=is_poll,
         )
 

@@ -22,7 +22,7 @@ MAX_SEED: Final = 2**53 - 1  # The largest integer that every JSON parser repres
 _Duration = Annotated[float, Meta(gt=0, le=limits.MAX_STEP_DURATION)]
 DelaySeconds = Annotated[float, Meta(ge=0, le=limits.MAX_DEADLINE)]
 _Retries = Annotated[int, Meta(ge=0, le=limits.MAX_STEP_RETRIES)]
-_RESTART_FAULTS: Final = ("pod_kill", "process_restart")
+_RESTART_FAULTS: Final = ("pod_evict", "pod_kill", "pod_restart", "pod_rollout", "process_restart")
 """The faults that restart their `service` or their `dependency`, instead of acting on the calls between them.
 
 This is part of the stored format, and therefore no trait: the digest of a stored experiment depends on it.
@@ -276,6 +276,18 @@ class ResolvedStep(Record, frozen=True):
     def restarted_services(self) -> frozenset[str]:
         """The services under test that the step restarts."""
         return frozenset(fault.restarted_service for fault in self.faults if fault.restarted_service)
+
+    @property
+    def replaced_services(self) -> frozenset[str]:
+        """Those of them whose pods Kubernetes replaces as in its daily work, so that no request may fail."""
+        faults = (fault for fault in self.faults if traits_of(fault.type).replaces_pods)
+        return frozenset(fault.restarted_service for fault in faults if fault.restarted_service)
+
+    @property
+    def restarted_in_pods(self) -> frozenset[str]:
+        """Those of them that are restarted within their pods, whose networks and packet faults remain."""
+        faults = (fault for fault in self.faults if fault.type == "pod_restart")
+        return frozenset(fault.restarted_service for fault in faults if fault.restarted_service)
 
     @property
     def also_restarted(self) -> frozenset[str]:

@@ -22,6 +22,7 @@ class Consent(StrEnum):
     DISABLE_TLS = "disableTls"
     RESTART_DEPENDENCY = "restartDependency"
     RESTART_SERVICE = "restartService"
+    REPLACE_PODS = "replacePods"
 
 
 _RISKS: Final = {
@@ -29,6 +30,7 @@ _RISKS: Final = {
     Consent.DISABLE_TLS: "unencrypted connections are acceptable during the task",
     Consent.RESTART_DEPENDENCY: "an outage for all of its clients, and the loss of unsaved data, are acceptable",
     Consent.RESTART_SERVICE: "an outage of the service, and the loss of its work in progress, are acceptable",
+    Consent.REPLACE_PODS: "losing what a drain or a rollout would lose is acceptable",
 }
 NOT_HTTP_HINT: Final = (
     f"remove `{SPEAKS_HTTP_PARAMETER}` (`--http`), allow {Consent.CLOSE_DATABASE_CONNECTIONS}, "
@@ -62,6 +64,8 @@ class TrafficAccess:
     """The server that is restarted, which ends the connections of all its clients and may lose data."""
     restarted_service: str | None = None
     """The service under test that is restarted, and any that systemd restarts too, as messages name them."""
+    replaced_workload: str | None = None
+    """The pods that are evicted or rolled out, as messages name them."""
 
 
 def check_access(access: TrafficAccess, consents: Collection[str], *, allows_link_local: bool) -> None:
@@ -79,6 +83,7 @@ def check_access(access: TrafficAccess, consents: Collection[str], *, allows_lin
             hint=_consent_hint(Consent.DISABLE_TLS),
         )
     restarts = {
+        Consent.REPLACE_PODS: access.replaced_workload,
         Consent.RESTART_DEPENDENCY: access.restarted_dependency,
         Consent.RESTART_SERVICE: access.restarted_service,
     }

@@ -26,6 +26,7 @@ from raftchaos.proxy.results.effects import (
     RESTARTS_COUNTER,
     ROOM_LEFT_COUNTER,
     STILL_DOWN_COUNTER,
+    WorkloadTrait,
 )
 
 
@@ -136,7 +137,7 @@ _PACKET_MEASUREMENTS: Final = frozenset({"dropped", "delayed_packets", "packets_
 _PROCESS_MEASUREMENTS: Final = frozenset(
     {"requested", "limited", "processes", "reached", "restarted", "signalled", EXIT_CODE_COUNTER, STILL_DOWN_COUNTER}
 )
-_KUBERNETES_MEASUREMENTS: Final = frozenset({"changed", "deleted", "evicted", RESTARTS_COUNTER})
+_KUBERNETES_MEASUREMENTS: Final = frozenset({"changed", "deleted", "evicted", RESTARTS_COUNTER, *WorkloadTrait})
 _MEASUREMENTS: Final = (
     _TRAFFIC_MEASUREMENTS
     | _CONNECTION_MEASUREMENTS

@@ -1,6 +1,7 @@
 """The names of the targets and effect counters that are also read outside a fault's own code."""
 
 from collections.abc import Iterable
+from enum import StrEnum
 from typing import Final
 
 PROXY_TARGET_PREFIX = "proxy:"
@@ -22,6 +23,18 @@ REDIRECT_TARGET_PREFIX: Final = "redirect:"
 
 RESTARTS_COUNTER: Final = "restarts"
 """The number of container restarts in a run's pods. It is stored in the `Effect` of the run's first fault."""
+
+
+class WorkloadTrait(StrEnum):
+    """A fact about a workload whose pods are replaced. Each value is the name of a counter that is 1 if it holds."""
+
+    ONE_REPLICA = "one_replica"
+    """The only pod stops before its replacement starts."""
+    STOPS_FIRST = "stops_first"
+    """The strategy of a Deployment lets all old pods stop before a new one is ready."""
+    VOLUMES = "has_volumes"
+    NO_PRE_STOP = "no_pre_stop"
+    NO_READINESS_PROBE = "no_readiness_probe"
 
 
 def proxies_among(targets: Iterable[str]) -> list[str]:
