@@ -36,6 +36,10 @@ _CONSENT_QUESTIONS: Final = {
         "raftchaos can restart {names}, to test a start during an outage, and to go on after an experiment has left it "
         "broken. That interrupts its clients and its work. Allow it?"
     ),
+    Consent.REPLACE_PODS: (
+        "An experiment can evict a pod of {names}, and roll out the same release again. That loses whatever a drain or "
+        "a deployment would lose. Allow it?"
+    ),
 }
 _SHELL_SYNTAX: Final = re.compile(r"^\w+=|[|&;<>()$`*?~]")
 """Matches a command that only a shell can run, such as `PORT=8000 npm start` or `cd shop && npm start`."""

@@ -44,6 +44,7 @@ from raftchaos.common.errors import NotFound, RaftchaosError, Refused, UsageErro
 from raftchaos.common.schema.names import sanitize_name
 from raftchaos.common.system.files import read_text
 from raftchaos.common.text import format_names
+from raftchaos.experiments.cells import WORKLOAD_FAULTS
 from raftchaos.experiments.suite_plan import ServiceSettings, SuitePlan
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceMap
 from raftchaos.faults.spec.traffic_access import Consent
@@ -74,11 +75,22 @@ from raftchaos.suites.planning.instances import find_instance_parameters
 from raftchaos.suites.planning.left_out_events import LeftOut, left_out_events
 from raftchaos.suites.planning.planner import plan_service
 from raftchaos.suites.planning.selection import Exclusions
-from raftchaos.suites.planning.service_experiments import PlannedExperiment, can_cut_off_instance, with_restart_opt_in
+from raftchaos.suites.planning.service_experiments import (
+    PlannedExperiment,
+    can_cut_off_instance,
+    has_own_events,
+    with_restart_opt_in,
+)
 from raftchaos.suites.planning.service_plan import READ_ONLY_FAULTS, ServicePlan
 from raftchaos.suites.planning.unread_fronts import find_unread_fronts
+from raftchaos.suites.planning.workload_events import why_no_replacement
 from raftchaos.suites.report.matrix_text import EVENT_LABELS
 
+_NO_REPLACEMENT: Final = {
+    LeftOut.REPLACEMENT_WITHOUT_CONSENT: "those replace pods. To accept this, add --force --allow replacePods",
+    LeftOut.REPLACEMENT_WITH_VOLUMES: "its pods have volumes. To accept this, add --force --allow restartDependency",
+    LeftOut.REPLACEMENT_WITHOUT_REQUESTS: "it serves no requests, and has no audit of its jobs",
+}
 _NO_REPLICAS: Final = {
     LeftOut.REPLICAS_UNKNOWN: "only one address is known, which may be a virtual one",
     LeftOut.REPLICAS_WITH_ROLES: "the instances may be primaries or shards, which one client's fault does not move",
@@ -169,7 +181,7 @@ def _plan_all_links(settings: ServiceSettings, typed: Options, watch: Watch) -> 
     dependencies = tuple(link.dependency for link in current_links(service, system, watch.time_ms))
     # A dependency in an earlier option may be idle this time, but one in a typed option must be known.
     check_dependency_names(service.name, typed, dependencies, system)
-    if not dependencies and not can_cut_off_instance(service):
+    if not dependencies and not has_own_events(service):
         raise NotFound(f"{service.name} called no other server over TCP, so there is nothing to test", hint=WATCH_HINT)
     suite = SuitePlan()
     settings = replace(settings, dependencies=dependencies)
@@ -285,6 +297,9 @@ def ask_for_consents(plans: Sequence[ServicePlan]) -> frozenset[Consent]:
     services = [plan.service.name for plan in plans if plan.can_restart_service]
     if services and prompt_consent(Consent.RESTART_SERVICE, services):
         given.add(Consent.RESTART_SERVICE)
+    workloads = [plan.service.name for plan in plans if why_no_replacement(plan) is LeftOut.REPLACEMENT_WITHOUT_CONSENT]
+    if workloads and prompt_consent(Consent.REPLACE_PODS, workloads):
+        given.add(Consent.REPLACE_PODS)
     return frozenset(given)
 
 
@@ -438,6 +453,8 @@ def restart_and_address_notes(plan: ServicePlan) -> list[str]:
         notes.append(
             f'no "one instance", because {service} has no other that could take over. If it gets one, add --force'
         )
+    if (replacement_reason := why_no_replacement(plan)) is not None:
+        notes.append(f"no eviction and no rollout, because {_NO_REPLACEMENT[replacement_reason]}")
     return notes
 
 
@@ -481,8 +498,10 @@ def _show_result(
         events = [EVENT_LABELS[position.fault] for position in positions if position.dependency == dependency.name]
         expectation = "keep working" if dependency.is_optional else "recover, and not hang"
         rows.add_row(escape(dependency.name), escape(dependency.protocol), ", ".join(events), expectation)
-    if any(position.dependency is None for position in positions):
+    if any(position.is_cut_off for position in positions):
         rows.add_row("one instance", "-", "cut off", "recover")
+    if replacements := [EVENT_LABELS[position.fault] for position in positions if position.fault in WORKLOAD_FAULTS]:
+        rows.add_row("its pods", "-", ", ".join(replacements), "lose no request")
     command = shlex.join(["raftchaos", "run", str(folder), "--wait"])
     written_count = sum(file.parent == folder for file in files)
     lines = [

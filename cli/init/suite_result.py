@@ -70,6 +70,15 @@ _LEFT_OUT_EVENTS: Final[Mapping[str, str]] = {
         "no start during an outage for {services}, for lack of a systemd unit. With a command in the peer's --plugins "
         "folder, give {service} `restartCommands: {{{service}: COMMAND}}`, and add restartService to `allow`"
     ),
+    LeftOut.REPLACEMENT_WITHOUT_CONSENT: (
+        "no eviction and no rollout of {services}, because those replace pods. To accept this, add replacePods to "
+        "`allow`"
+    ),
+    LeftOut.REPLACEMENT_WITH_VOLUMES: (
+        "no eviction and no rollout of {services}, because pods with volumes hold data. To accept this, add "
+        "restartDependency to `allow`"
+    ),
+    LeftOut.REPLACEMENT_WITHOUT_REQUESTS: "no eviction and no rollout of {services}, until `checks` has an audit",
     LeftOut.START_IN_CONTAINER: "no start during an outage for {services}, because a new container lacks the fault",
     LeftOut.START_TAKES_DOWN_OTHERS: (
         "no start during an outage for {services}, because systemd would also restart the units that have Requires=, "

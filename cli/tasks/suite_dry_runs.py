@@ -111,6 +111,8 @@ def _sort_into_kinds(cells: Sequence[PlannedCell], service_map: ServiceMap) -> l
                 CellEvent.RESTART: cell.position.dependency,
                 CellEvent.START_DURING_OUTAGE: cell.position.service,
                 CellEvent.ONE_INSTANCE: cell.position.service,
+                CellEvent.EVICTION: cell.position.service,
+                CellEvent.ROLLOUT: cell.position.service,
             }
             subject = subjects.get(cell.event, running[0].nodes if is_large else cell.position.service)
             kinds.setdefault((cell.event, subject), []).append(cell)

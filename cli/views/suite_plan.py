@@ -53,6 +53,9 @@ _MISSING_EVENTS: Final = {
     "startWithoutConsent": "no start during an outage without `allow: [restartService]`",
     "startWithoutSupervisor": "no start during an outage, because nothing is known to start the service again",
     "startInContainer": "no start during an outage, because a new container would not have the fault",
+    "replacementWithoutConsent": "no eviction and no rollout without `allow: [replacePods]`",
+    "replacementWithVolumes": "no eviction and no rollout without `allow: [restartDependency]`, because of volumes",
+    "replacementWithoutRequests": "no eviction and no rollout, because it serves no requests, and no job is audited",
     "startTakesDownOthers": (
         "no start during an outage, because systemd would also restart a service that lacks `restartService`"
     ),

@@ -39,6 +39,9 @@ class FaultKind(StrEnum):
     ROLLOUT = "rollout"
 
 
+WORKLOAD_FAULTS: Final = (FaultKind.EVICTION, FaultKind.ROLLOUT)
+
+
 class CellPosition(ApiObject, frozen=True):
     """The place of an experiment in the result matrix."""
 
@@ -46,6 +49,11 @@ class CellPosition(ApiObject, frozen=True):
     dependency: str | None
     """The dependency that gets the fault, or null if an instance of the service itself does."""
     fault: FaultKind
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether the event cuts one instance of the service off from the network."""
+        return self.dependency is None and self.fault not in WORKLOAD_FAULTS
 
     def to_annotations(self) -> dict[str, str]:
         """Return the annotations that give an experiment this position."""

@@ -9,7 +9,7 @@ from typing import Final
 
 from raftchaos.common.records.record import Count, Record
 from raftchaos.experiments.suite_plan import ServiceName
-from raftchaos.faults.results.inventory import ServiceKind
+from raftchaos.faults.results.inventory import PodController, ServiceKind
 from raftchaos.faults.results.service_map import InstanceChoice
 
 MAX_SEEN_BYTES: Final = 2 * 1024 * 1024
@@ -41,6 +41,8 @@ class SeenLink(Record, frozen=True, omit_defaults=True):
     """The instances or addresses of the dependency that the service could dial at the latest watch."""
     instance_choice: InstanceChoice | None = None
     name_server_count: Count = 0
+    cluster_host_name: str | None = None
+    """The DNS name of the Kubernetes Service whose ClusterIP was dialed."""
 
 
 class SeenService(Record, frozen=True, omit_defaults=True):
@@ -61,6 +63,9 @@ class SeenService(Record, frozen=True, omit_defaults=True):
     """Whether the latest watch has shown that it runs nowhere."""
     bound_services: tuple[ServiceName, ...] = ()
     """The other services that systemd takes down with a restart of this one."""
+    controller: PodController | None = None
+    has_volumes: bool = False
+    """Whether its pods can write to volumes that outlast them."""
 
 
 SeenServices = Mapping[str, SeenService]

@@ -34,7 +34,15 @@ class ServiceCause(StrEnum):
     REQUESTS_WELL = "requestsWell"
     """`count` requests called the dependency under the faults, most of them for the route `subject`."""
     WORK_RESUMED = "workResumed"
+    NO_REQUEST_LOST = "noRequestLost"
+    """While pods were replaced, the caller or the check `subject` made `total` requests, and nobody lost one."""
 
+    REQUESTS_LOST = "requestsLost"
+    """While pods were replaced, `count` of `total` requests to the service `subject` failed, within `duration_ms`."""
+    CHECKS_LOST = "checksLost"
+    """The same for the requests of the check `subject`."""
+    CALLS_LOST = "callsLost"
+    """The same for the calls that the caller `subject` made to the service. Its own clients, if any, cannot be read."""
     ANSWERS_FAILED = "answersFailed"
     """`count` of `total` requests for the route `subject` failed."""
     ANSWERS_LATE = "answersLate"
@@ -87,6 +95,10 @@ class ServiceCause(StrEnum):
     If it is known, `count` is the number of those writes.
     """
 
+    NO_WITNESS = "noWitness"
+    """While pods were replaced, no caller or check was seen to send enough requests to the service."""
+    LOSSES_MAY_BE_USUAL = "lossesMayBeUsual"
+    """While pods were replaced, `count` of `total` requests at `subject` failed, but some had failed before too."""
     NO_TRAFFIC = "noTraffic"
     """The service had no requests and no work that involves the dependency."""
     FAULT_NOT_MET = "faultNotMet"
@@ -122,7 +134,7 @@ class ServiceCause(StrEnum):
 
 
 class Suspect(StrEnum):
-    """The likeliest reason why a service has not recovered, or gave no evidence. It never decides the result."""
+    """The likeliest reason for a failure, or for a lack of evidence. It never decides the result."""
 
     RETRY_STORM = "retryStorm"
     """For each request, the dependency gets clearly more messages than before."""
@@ -143,6 +155,16 @@ class Suspect(StrEnum):
     """The requests did well during a failover, but no call was seen to use a connection that had gone silent."""
     REQUESTS_STOPPED = "requestsStopped"
     """The steady requests for a route no longer reach the service."""
+    ONE_REPLICA = "oneReplica"
+    """The only pod stops before its replacement is ready. This and the following explain lost requests."""
+    ONE_REPLICA_WITH_DATA = "oneReplicaWithData"
+    """The same for a pod with volumes, which a second replica would not share."""
+    STOPS_FIRST = "stopsFirst"
+    """The strategy of a Deployment stops all old pods first."""
+    NO_READINESS_PROBE = "noReadinessProbe"
+    NO_PRE_STOP = "noPreStop"
+    ABRUPT_END = "abruptEnd"
+    """The pod has a preStop hook, and its program still ends while it has requests."""
 
 
 class ServiceFinding(BaseReason, frozen=True):

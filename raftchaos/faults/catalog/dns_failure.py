@@ -9,7 +9,13 @@ from raftchaos.common.schema.base import ONE_OR_MORE, Constraint
 from raftchaos.common.schema.values import PositivePercent, ServiceName
 from raftchaos.common.schema.violations import FieldConflict, Violation
 from raftchaos.faults.parameters.host_fault_type import HostFaultType
-from raftchaos.faults.parameters.network_parameters import MAX_DNS_NAME_LENGTH, Hosts, NamespaceParameters, is_dns_name
+from raftchaos.faults.parameters.network_parameters import (
+    MAX_DNS_NAME_LENGTH,
+    Hosts,
+    NamespaceParameters,
+    Reconnect,
+    is_dns_name,
+)
 
 _MAX_NAMES: Final = 16
 _Name = Annotated[
@@ -42,6 +48,11 @@ class DnsFailureParameters(NamespaceParameters):
     only_first_server: Annotated[
         bool | None, "Whether only the first of several name servers in the /etc/resolv.conf of `service` fails."
     ] = None
+    reconnect: Annotated[
+        Reconnect | None,
+        "Closes the connections of `service` to some dependencies, so that it has to look them up: {dependencies, "
+        "speaksHttp}.",
+    ] = None
     percent: Annotated[
         PositivePercent, "Percentage of the packets that are affected, above 0, at most 100; default 100."
     ] = 100.0
@@ -58,6 +69,8 @@ class DnsFailureParameters(NamespaceParameters):
     def validate(self) -> Violation | None:
         if self.service is not None and (self.servers or self.namespace):
             return FieldConflict("neither servers nor namespace together with service")
+        if self.reconnect is not None and self.service is None:
+            return FieldConflict("reconnect only together with service")
         if self.only_first_server and (self.service is None or self.names):
             return FieldConflict("onlyFirstServer only together with service, and without names")
         return super().validate()

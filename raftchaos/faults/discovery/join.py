@@ -63,6 +63,8 @@ class _Server(NamedTuple):
     """The proxy of raftchaos through which the client reaches it."""
     is_host_name: bool = False
     """Whether `name` has the host name of a server that is not a service, and thus stands for all its addresses."""
+    cluster_host_name: str | None = None
+    """The DNS name of the Kubernetes Service whose ClusterIP the client has dialed."""
 
 
 class _ResolvedCall(NamedTuple):
@@ -225,7 +227,7 @@ class _AddressIndex:
             for target in translation.targets:
                 server = _server_in(self._find_network(target.host, node), target)
                 if server.kind is DependencyKind.SERVICE:
-                    servers.append(server)
+                    servers.append(server._replace(cluster_host_name=translation.host_name))
         if servers:
             return servers
         if translated_name is not None:
@@ -370,6 +372,7 @@ def _describe_link(
         name_server_count=max(call.name_server_count for _, call in calls),
         proxy=server.proxy,
         host_names=tuple(sorted({call.host_name for _, call in calls if call.host_name})),
+        cluster_host_name=min((each.cluster_host_name for each in servers if each.cluster_host_name), default=None),
     )
 
 
@@ -378,7 +381,8 @@ def _describe_services(networks: Sequence[_Network], clients: set[str | None]) -
     aliases_by_name: dict[str, set[str]] = defaultdict(set)
     releases_by_name: dict[str, set[str]] = defaultdict(set)
     bound_by_name: dict[str, set[str]] = {}
-    kinds_by_name = {}
+    samples_by_name: dict[str, LocalService] = {}
+    with_volumes = set()
     for network in networks:
         for service in network.services:
             if service.listeners or service.name in clients:
@@ -396,15 +400,19 @@ def _describe_services(networks: Sequence[_Network], clients: set[str | None]) -
                 releases_by_name[service.name].update(service.releases)
                 if service.bound_services is not None:
                     bound_by_name.setdefault(service.name, set()).update(service.bound_services)
-                kinds_by_name[service.name] = service.kind
+                samples_by_name[service.name] = service
+                if service.has_volumes:
+                    with_volumes.add(service.name)
     return tuple(
         MappedService(
             name=name,
-            kind=kind,
+            kind=sample.kind,
             aliases=tuple(sorted(aliases_by_name[name])),
             instances=tuple(instances_by_name[name]),
             release=releases.combine(releases_by_name[name]),
             bound_services=tuple(sorted(bound_by_name[name])) if name in bound_by_name else None,
+            controller=sample.controller,
+            has_volumes=name in with_volumes,
         )
-        for name, kind in sorted(kinds_by_name.items())
+        for name, sample in sorted(samples_by_name.items())
     )

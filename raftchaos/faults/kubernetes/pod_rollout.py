@@ -82,9 +82,13 @@ def find_obstacle(workload: Workload, resource: Json) -> str | None:
 
 def _declares_restart(metadata: Json) -> bool:
     """Return whether the manifest of an Argo Rollout has `restartAt`, whichever kind of apply has written it."""
-    applied = (entry.get("fieldsV1", {}) for entry in metadata.get("managedFields", ()) if entry["operation"] == "Apply")
+    applied = (
+        entry.get("fieldsV1", {}) for entry in metadata.get("managedFields", ()) if entry["operation"] == "Apply"
+    )
     last_applied = json.loads(metadata.get("annotations", {}).get(_LAST_APPLIED_ANNOTATION, "{}"))
-    return "restartAt" in last_applied.get("spec", {}) or any("f:restartAt" in each.get("f:spec", {}) for each in applied)
+    return "restartAt" in last_applied.get("spec", {}) or any(
+        "f:restartAt" in each.get("f:spec", {}) for each in applied
+    )
 
 
 def rollout_patches(workload: Workload, now: datetime) -> Iterator[Patch]:
@@ -99,7 +103,9 @@ def rollout_patches(workload: Workload, now: datetime) -> Iterator[Patch]:
             yield Patch(path, {"spec": {"template": template}})
         case _:
             # A StatefulSet begins with its highest ordinal, and with whichever pod it first finds outdated.
-            names = sorted((pod["metadata"]["name"] for pod in workload.current_pods), key=lambda name: (len(name), name))
+            names = sorted(
+                (pod["metadata"]["name"] for pod in workload.current_pods), key=lambda name: (len(name), name)
+            )
             for name in reversed(names):
                 path = f"/api/v1/namespaces/{workload.namespace}/pods/{name}"
                 yield Patch(path, {"metadata": {"labels": _OUTDATED_LABELS}})

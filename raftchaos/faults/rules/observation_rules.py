@@ -17,8 +17,8 @@ from raftchaos.faults.traffic import SocketOwner
 
 _FIRST_PRIORITY: Final = -1_000
 _LAST_PRIORITY: Final = 1_000
-_CALL_BYTES: Final = {"ipv4": 61, "ipv6": 81}
-"""The headers of IP and TCP, and the nine bytes that show HTTP/2. No more is copied of the instance's own calls."""
+_CALL_BYTES: Final = {"ipv4": 64, "ipv6": 84}
+"""All that is copied of the instance's own calls: the headers, and twelve bytes that show HTTP/2 or a status."""
 _REQUEST_LINE_BYTES: Final = 240
 """Enough for the headers and the beginning of a path. No more is copied of a client's packet, except in HTTP/2."""
 _RESPONSE_HEAD_BYTES: Final = 1_500

@@ -153,6 +153,10 @@ class LinkActivity(Record, frozen=True, array_like=True, gc=False):
     """Whether the link carries HTTP/2 without TLS, which includes gRPC."""
     resent_wait_ms: Count = 0
     """The longest time for which a call had waited when TCP sent it again in this second."""
+    answered_calls: Count = 0
+    """For the dependency, the calls that got a reply, other than a status of 500 or more in HTTP/1."""
+    lost_calls: Count = 0
+    """For the dependency, the calls that got such a status or no reply, and the attempts to connect that failed."""
 
     @property
     def calls(self) -> int:

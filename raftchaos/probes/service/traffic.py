@@ -11,6 +11,7 @@ from itertools import islice
 from typing import Final
 
 from raftchaos.probes.results.service_activity import HANDSHAKE_MS, LinkActivity, LinkRole, MessageCount, RouteActivity
+from raftchaos.probes.service.calls import CallLedger
 from raftchaos.probes.service.frames import TELLING_START
 from raftchaos.probes.service.ipc import MAX_COUNTED_LINKS, ReportRequest, TrafficReport
 from raftchaos.probes.service.ledger import RequestLedger, cached_size_class
@@ -42,6 +43,8 @@ class _Link:
     """For a link with a server, whether both ends of a connection have sent frames of HTTP/2."""
     attempts: int = 0
     refused: int = 0
+    answered_calls: int = 0
+    lost_calls: int = 0
     longest_wait_seconds: float = 0.0
     abandoned_wait_seconds: float = 0.0
     resent_wait_seconds: float = 0.0
@@ -89,6 +92,7 @@ class TrafficCounter:
         self._connections: dict[ConnectionKey, _Connection] = {}
         self._requests = RequestLedger()
         self._turns = RequestLedger()
+        self._calls = CallLedger()
         self._http2_quota = Http2Quota()
         self._route_names = RouteNames()
         self._background_calls = 0
@@ -120,8 +124,7 @@ class TrafficCounter:
                     stream.message_bytes = 0
                 if connection.link.served is None:
                     self._on_call_data(connection, is_sent, now)
-                    if TELLING_START.match(data):
-                        _note_http2_frame(connection, stream)
+                    self._read_call(key, connection, is_sent, size, data, now)
             elif size and is_sent and connection.waiting_since is not None:
                 link = connection.link
                 link.resent_wait_seconds = max(link.resent_wait_seconds, now - connection.waiting_since)
@@ -146,6 +149,8 @@ class TrafficCounter:
 
     def report(self, request: ReportRequest, now: float) -> TrafficReport:
         """Return what has happened since the previous report, and apply the settings of the request from now on."""
+        link = self._dependency_link
+        link.answered_calls, link.lost_calls = self._calls.take_counts(now)
         links = self._take_links({turns.route: turns for turns in self._turns.take_routes(now)})
         report = TrafficReport(
             routes=self._requests.take_routes(now),
@@ -175,6 +180,16 @@ class TrafficCounter:
         if connection.link is self._dependency_link:
             self._count_call(now)
 
+    def _read_call(
+        self, key: ConnectionKey, connection: _Connection, is_sent: bool, size: int, data: bytes, now: float
+    ) -> None:
+        """Read the first bytes of a segment between the service and one of its servers."""
+        stream = connection.sent if is_sent else connection.received
+        if TELLING_START.match(data):
+            _note_http2_frame(connection, stream)
+        if connection.link is self._dependency_link:
+            self._calls.on_data(key, is_sent, size, data, now, is_http2=stream.has_http2_frame)
+
     def _count_call(self, now: float) -> None:
         if not self._requests.pending:
             self._background_calls += 1
@@ -192,6 +207,7 @@ class TrafficCounter:
             elif connection.is_established:
                 return
             connection.is_established = True
+            self._calls.on_accepted(key)
         elif connection is not None and connection.first_sequence == sequence:
             return
         elif not is_sent and not self._seems_accepted(key):
@@ -205,6 +221,7 @@ class TrafficCounter:
             connection.link.attempts += 1
             if connection.link is self._dependency_link:
                 self._count_call(now)
+                self._calls.on_attempt(key, now)
         connection.handshake_ends_at = now + _HANDSHAKE_SECONDS
         stream = connection.sent if is_sent else connection.received
         stream.next_sequence = (sequence + 1) & _SEQUENCE_MASK
@@ -213,6 +230,7 @@ class TrafficCounter:
         is_from_server = is_sent == (connection.link.role is LinkRole.CLIENTS)
         if is_reset and is_from_server and not connection.is_established:
             connection.link.refused += 1
+        self._calls.on_close(key, is_sent, now)
         if is_sent:
             _abandon_wait(connection, now)
         if connection.reader is not None:
@@ -242,6 +260,7 @@ class TrafficCounter:
             self._is_incomplete = True
 
     def _forget(self, key: ConnectionKey) -> None:
+        self._calls.forget(key)
         reader = self._connections.pop(key).reader
         if reader is not None:
             reader.forget()
@@ -283,7 +302,8 @@ class TrafficCounter:
             turns = None
             if served is not None and (served.has_tls or not is_http):
                 turns = turns_by_route.get(served.unnamed_route)
-            if not (link.messages or link.attempts or link.refused or has_waited or turns or is_http or is_http2):
+            has_counts = link.messages or link.attempts or link.refused or link.answered_calls or link.lost_calls
+            if not (has_counts or has_waited or turns or is_http or is_http2):
                 continue
             messages = []
             for (is_sent, class_number, in_handshake), (first_half, second_half) in sorted(link.messages.items()):
@@ -305,6 +325,8 @@ class TrafficCounter:
                     resent_wait_ms=round(1000 * link.resent_wait_seconds),
                     turns=turns,
                     is_http2=is_http2,
+                    answered_calls=link.answered_calls,
+                    lost_calls=link.lost_calls,
                 )
             )
             link.messages.clear()

@@ -13,7 +13,7 @@ from raftchaos.probes.results.service_activity import HANDSHAKE_MS
 from raftchaos.probes.service.ledger import HALF_CLOSE_SECONDS, Ending, Request
 from raftchaos.probes.service.reader import Reader, ServedPort
 
-_MAX_NOTICE_BYTES: Final = 21
+MAX_NOTICE_BYTES: Final = 21
 """The longest message that is taken for a goodbye, a heartbeat or an acknowledgement. AMQP's has this length."""
 _MAX_NOTICE_RECORD_BYTES: Final = 71
 """The same under TLS, which adds up to 24 bytes. HTTP/2 may join a PING, a GOAWAY and a WINDOW_UPDATE, of 47 bytes."""
@@ -34,6 +34,11 @@ _TICKETS: Final = 2
 _TICKET_BYTES: Final = range(64, 1200)
 _MAX_TICKET_SIZES: Final = 8
 _HANDSHAKE_SECONDS: Final = HANDSHAKE_MS / 1000
+
+
+def is_tls_notice(size: int, data: bytes) -> bool:
+    """Return whether a segment is a record of TLS that is too short to need an answer."""
+    return size <= _RECORD_HEADER_BYTES + _MAX_NOTICE_RECORD_BYTES and _RECORD_HEADER.match(data) is not None
 
 
 class TurnReader(Reader):
@@ -91,7 +96,7 @@ class TurnReader(Reader):
             is_question = is_hello or self._has_tls_question(data, now)
         else:
             # Under TLS, this is the rest of a long record.
-            is_question = not self.is_tls and size > _MAX_NOTICE_BYTES and not self._port.is_http
+            is_question = not self.is_tls and size > MAX_NOTICE_BYTES and not self._port.is_http
         if is_question and self._question is None and not self._is_closing:
             self._question = self._port.turns.begin(self._port.unnamed_route, now)
             self._is_hello = is_hello

@@ -22,10 +22,10 @@ from raftchaos.suites.judging.compact import shown_figures
 from raftchaos.suites.judging.user_harm import UserHarm
 from raftchaos.verdicts.evaluation.active_intervals import merge_intervals
 from raftchaos.verdicts.evaluation.recovery import CONFIRMATION_SECONDS
+from raftchaos.verdicts.evaluation.samples import is_slow
 from raftchaos.verdicts.results.report import ReportedProbe, TaskReport
 from raftchaos.verdicts.results.tasks import ObservedService
 from raftchaos.verdicts.results.timeline import ProbeState
-from raftchaos.verdicts.task_records.watchers import is_slow
 
 _LOG_DELAY_SECONDS: Final = 1
 """The time by which a fault that ran in full may look shorter in the log."""

@@ -153,7 +153,7 @@ def _judge_passed(position: CellPosition, report: TaskReport) -> tuple[CellOutco
     has_instance_failed = any(
         evidence.has_failed_a_check(report, probe) for probe in checks if probe.name in instance_names
     )
-    is_instance_cut_off = position.dependency is None
+    is_instance_cut_off = position.is_cut_off
     if observed and observed.restarts:
         return CellOutcome.DEGRADED, CellFinding.RESTARTED
     if observed and observed.cause is ServiceCause.DEPENDENCY_AVOIDED:

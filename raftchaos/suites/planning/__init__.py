@@ -5,7 +5,8 @@ These modules lead from a suite and from what discovery has seen to documents, w
 - `suite_cells` lists the cells of a suite, and `planner` makes the `service_plan` of one service. Start reading here.
 - `discovery_memory` adds each watch to the earlier ones, and resolves names.
 - `selection` applies `never`, `skip` and `accepted`.
-- `service_experiments` turns a plan into documents, with the faults of each event from `dependency_events`.
+- `service_experiments` turns a plan into documents, with the faults of each event from `dependency_events` and
+  `workload_events`.
 - `watched_callers` finds the services between a tested one and the users.
 - `literal_text` keeps the user's text in them from being read as expressions.
 - `service_restart` makes the experiment that restarts a service which another has left broken.

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
 from raftchaos.common.schema.names import sanitize_name
-from raftchaos.experiments.cells import CellPosition, FaultKind
+from raftchaos.experiments.cells import WORKLOAD_FAULTS, CellPosition, FaultKind
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.suite_plan import CellEvent, CellSelector, ServiceSettings, SuitePlan, event_of
 from raftchaos.experiments.suites import SystemPart
@@ -255,7 +255,7 @@ class _ServiceConverter:
             if name.endswith(f"-{FaultKind.SHORT_OUTAGE}.yaml") and name[2:].startswith(f"{sanitize_name(service)}-")
         }
         dependencies = frozenset(filter(None, {*written, *self._known_links, *self._links, *addresses}))
-        positions = [CellPosition(service, None, FaultKind.DOWN)]
+        positions = [CellPosition(service, None, fault) for fault in (FaultKind.DOWN, *WORKLOAD_FAULTS)]
         positions += [
             CellPosition(service, dependency, fault)
             for dependency in (*sorted(dependencies), *sorted(guesses - dependencies))

@@ -34,6 +34,10 @@ _FAILOVER_SECONDS: Final = 240
 """The upper limit of a step that ends once the service has recovered. It allows for a slow TCP keep-alive."""
 _START_OUTAGE_SECONDS: Final = 30
 """The outage within which the service has to stop, to start again, and to call the dependency."""
+_POD_START_OUTAGE_SECONDS: Final = 60
+"""The same for a container. The kubelet waits for 10, 20 and 40 s before the restarts that follow the first."""
+_POD_START_RECOVERY_SECONDS: Final = 330
+"""That wait doubles up to five minutes, and is not the service's doing."""
 
 
 class Event(NamedTuple):
@@ -50,6 +54,8 @@ class Event(NamedTuple):
     """Whether the faults may also affect the other dependencies, so that no route has to keep working."""
     interrupts_service: bool = False
     """Whether the service cannot keep working, even if the dependency is optional."""
+    recovery_seconds: int | None = None
+    """The time that the service gets to recover, unless it is the usual one."""
 
 
 def fault_step(name: str, fault_type: str, seconds: int, parameters: Json) -> Json:
@@ -64,19 +70,26 @@ def _calls(plan: ServicePlan, dependency: Dependency) -> Json:
 
 def _packets(plan: ServicePlan, dependency: Dependency) -> Json:
     """Return the same for a fault on packets. If the link seems unused, it also makes the service reconnect."""
-    others = plan.reconnected_for(dependency)
-    if not others:
-        return _calls(plan, dependency)
-    reconnect: Json = {"dependencies": [other.name for other in others]}
-    if all(other.speaks_http for other in others):
-        reconnect[SPEAKS_HTTP_PARAMETER] = True
-    return {**_calls(plan, dependency), "reconnect": reconnect}
+    return {**_calls(plan, dependency), **_reconnect(plan.reconnected_for(dependency))}
 
 
 def _packet_consents(plan: ServicePlan, dependency: Dependency) -> list[Consent]:
     """Return the consents that the parameters of `_packets` need."""
-    closes_only_http = all(other.speaks_http for other in plan.reconnected_for(dependency))
-    return [] if closes_only_http else [Consent.CLOSE_DATABASE_CONNECTIONS]
+    return _reconnect_consents(plan.reconnected_for(dependency))
+
+
+def _reconnect(links: Sequence[Dependency]) -> Json:
+    """Return the parameter with which a fault closes the connections of some links, if there are any."""
+    if not links:
+        return {}
+    reconnect: Json = {"dependencies": [link.name for link in links]}
+    if all(link.speaks_http for link in links):
+        reconnect[SPEAKS_HTTP_PARAMETER] = True
+    return {"reconnect": reconnect}
+
+
+def _reconnect_consents(links: Sequence[Dependency]) -> list[Consent]:
+    return [] if all(link.speaks_http for link in links) else [Consent.CLOSE_DATABASE_CONNECTIONS]
 
 
 def _outage_seconds(plan: ServicePlan) -> int:
@@ -208,6 +221,8 @@ def _dns_failure(plan: ServicePlan, dependency: Dependency) -> Event | None:
 
     The fault reaches every dependency, so a plan that covers only some gets none: the user has excluded the others, or
     has yet to list them.
+
+    A pod that was never seen to look a name up has its connections to Kubernetes Services closed, so that it must.
     """
     if not plan.covers_all_links or dependency != plan.first_looked_up:
         return None
@@ -218,8 +233,11 @@ def _dns_failure(plan: ServicePlan, dependency: Dependency) -> Event | None:
             first_server = {**parameters, "mode": mode, "onlyFirstServer": True}
             step = fault_step(f"first name server is {state}", "dns_failure", _FAILOVER_SECONDS, first_server)
             steps.append({**step, "until": "recovered"})
-    steps.append(fault_step("DNS fails", "dns_failure", _outage_seconds(plan), parameters))
-    return Event("and all other names cannot be looked up", steps, affects_all_calls=True, interrupts_service=True)
+    repeats_lookups = any(each.is_looked_up for each in plan.dependencies)
+    closed = [] if repeats_lookups else [link for link in plan.closable_links if link.is_cluster_service]
+    steps.append(fault_step("DNS fails", "dns_failure", _outage_seconds(plan), {**parameters, **_reconnect(closed)}))
+    situation = "and all other names cannot be looked up"
+    return Event(situation, steps, _reconnect_consents(closed), affects_all_calls=True, interrupts_service=True)
 
 
 def _start_during_outage(plan: ServicePlan, dependency: Dependency) -> Event | None:
@@ -231,13 +249,17 @@ def _start_during_outage(plan: ServicePlan, dependency: Dependency) -> Event | N
     restart: Json = {"service": plan.service.name, **_also_restarts(plan.service.bound_services)}
     if plan.restart_command:
         restart["command"] = list(plan.restart_command)
+    is_pod = plan.service.kind is ServiceKind.WORKLOAD
     faults = [
         {"type": "packet_reject", "parameters": _calls(plan, dependency)},
-        {"type": "process_restart", "parameters": restart},
+        {"type": "pod_restart", "parameters": {"service": plan.service.name}}
+        if is_pod
+        else {"type": "process_restart", "parameters": restart},
     ]
-    seconds = max(plan.step_seconds, _START_OUTAGE_SECONDS)
+    seconds = max(plan.step_seconds, _POD_START_OUTAGE_SECONDS if is_pod else _START_OUTAGE_SECONDS)
     step = {"name": "starts during an outage", "faults": faults, "durationSeconds": seconds}
-    return Event("is down while it starts", [step], [Consent.RESTART_SERVICE], interrupts_service=True)
+    event = Event("is down while it starts", [step], [Consent.RESTART_SERVICE], interrupts_service=True)
+    return event._replace(recovery_seconds=_POD_START_RECOVERY_SECONDS) if is_pod else event
 
 
 IDLE_LINK_EVENTS: Final = frozenset({FaultKind.SHORT_OUTAGE})

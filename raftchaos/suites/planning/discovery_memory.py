@@ -97,6 +97,8 @@ def _seen_service(
         release=service.release or (None if earlier is None else earlier.release),
         links=_merge_links(() if earlier is None else earlier.links, links, day),
         bound_services=_bound_services(service, earlier),
+        controller=service.controller,
+        has_volumes=service.has_volumes,
     )
 
 
@@ -161,6 +163,7 @@ def _seen_link(name: str, links: Sequence[ServiceLink], day: int) -> SeenLink:
         instance_count=main_link.instance_count,
         instance_choice=main_link.instance_choice,
         name_server_count=max(link.name_server_count for link in links),
+        cluster_host_name=main_link.cluster_host_name,
     )
 
 
@@ -182,6 +185,7 @@ def _merge_link(earlier: SeenLink | None, link: SeenLink) -> SeenLink:
         instance_choice=link.instance_choice or earlier.instance_choice,
         name_server_count=link.name_server_count or earlier.name_server_count,
         host_name=link.host_name or earlier.host_name,
+        cluster_host_name=link.cluster_host_name or earlier.cluster_host_name,
         addresses=tuple(sorted(addresses[:_MAX_ADDRESSES])),
     )
 

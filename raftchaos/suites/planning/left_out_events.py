@@ -35,6 +35,10 @@ class LeftOut(StrEnum):
     START_WITHOUT_SUPERVISOR = "startWithoutSupervisor"
     START_IN_CONTAINER = "startInContainer"
     START_TAKES_DOWN_OTHERS = "startTakesDownOthers"
+    REPLACEMENT_WITHOUT_CONSENT = "replacementWithoutConsent"
+    """No eviction and no rollout. This and the following concern a workload, and none of its dependencies."""
+    REPLACEMENT_WITH_VOLUMES = "replacementWithVolumes"
+    REPLACEMENT_WITHOUT_REQUESTS = "replacementWithoutRequests"
 
 
 _REASONS_OF_REPLICAS: Final = {

@@ -113,7 +113,7 @@ class Exclusions:
         match event:
             case CellEvent.RESTART:
                 return self._restart_reaches_protected(dependency or service)
-            case CellEvent.START_DURING_OUTAGE:
+            case CellEvent.START_DURING_OUTAGE | CellEvent.EVICTION | CellEvent.ROLLOUT:
                 return self._restart_reaches_protected(service)
             case CellEvent.DNS_FAILS:
                 return self._calls_protected(service)

@@ -31,6 +31,7 @@ from raftchaos.suites.planning import cell_checks
 from raftchaos.suites.planning.dependency_events import Event, events_of, fault_step
 from raftchaos.suites.planning.literal_text import literal_spec
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
+from raftchaos.suites.planning.workload_events import replacements_of, workload_events
 
 _DIGEST_LENGTH: Final = 6
 _FILE_NUMBERS: Final = {
@@ -44,9 +45,13 @@ _FILE_NUMBERS: Final = {
     FaultKind.NEW_ADDRESS: 7,
     FaultKind.DNS_FAILURE: 8,
     FaultKind.START_DURING_OUTAGE: 9,
+    FaultKind.EVICTION: 5,
+    FaultKind.ROLLOUT: 5,
 }
 """The numbers with which the files begin. They never change, so that `init --force` replaces the earlier files."""
 _INSTANCE_FILE_NUMBER: Final = 4
+_DENSE_CHECK_SECONDS: Final = 0.2
+"""The interval of the checks while pods are replaced. An ending pod may lose requests for less than a second."""
 
 
 class PlannedExperiment(NamedTuple):
@@ -68,12 +73,14 @@ class PlannedExperiment(NamedTuple):
 
 
 def plan_experiments(plan: ServicePlan) -> Iterator[PlannedExperiment]:
-    """Yield an experiment for each event that applies to a dependency, and one that cuts off an instance."""
+    """Yield an experiment for each event that applies to a dependency, and then to the service itself."""
     for dependency in plan.dependencies:
         for fault, event in events_of(plan, dependency):
             yield _dependency_experiment(plan, dependency, fault, event)
     if can_cut_off_instance(plan.service):
         yield _instance_experiment(plan)
+    for fault, event in workload_events(plan):
+        yield _workload_experiment(plan, fault, event)
 
 
 def with_restart_opt_in(plan: ServicePlan, experiment: PlannedExperiment) -> PlannedExperiment:
@@ -88,6 +95,11 @@ def with_restart_opt_in(plan: ServicePlan, experiment: PlannedExperiment) -> Pla
     allowed = list(dict.fromkeys([*safety.get("allow", ()), Consent.RESTART_SERVICE.value]))
     document = {**experiment.document, "spec": {**spec, "safety": {**safety, "allow": allowed}}}
     return experiment._replace(document=document)
+
+
+def has_own_events(service: SeenService) -> bool:
+    """Return whether a service can be tested even if it calls nothing."""
+    return can_cut_off_instance(service) or (service.listens and bool(replacements_of(service)))
 
 
 def can_cut_off_instance(service: SeenService) -> bool:
@@ -111,6 +123,8 @@ def _dependency_experiment(
         extra_fields["assertions"] = [{"probe": probe["name"], "minSuccessRate": 1} for probe in hang_probes]
     if event.consents:
         extra_fields["safety"] = {"allow": [consent.value for consent in event.consents]}
+    if event.recovery_seconds is not None:
+        extra_fields["recoveryTimeoutSeconds"] = event.recovery_seconds
     expectation = "keep working while" if must_keep_working else "recover if"
     spec = {
         "description": f"Does {plan.service.name} {expectation} {dependency.name} {event.situation}?",
@@ -157,6 +171,27 @@ def _instance_experiment(plan: ServicePlan) -> PlannedExperiment:
         "steps": [fault_step("cut off", "partition", plan.step_seconds, selection)],
     }
     return _experiment(plan, CellPosition(plan.service.name, None, FaultKind.DOWN), spec)
+
+
+def _workload_experiment(plan: ServicePlan, fault: FaultKind, event: Event) -> PlannedExperiment:
+    """Return an eviction or a rollout. The `service` probe demands that no request of any other probe fails."""
+    without_instance = plan._replace(instance_parameters=None)  # That instance is about to end.
+    probes = _probes(without_instance, {"service": plan.service.name}, None, must_keep_working=False)
+    spec = {
+        "description": f"Does {plan.service.name} lose no request while {event.situation}?",
+        **_common_fields(plan, plan.service.nodes[0]),
+        "steadyState": [_with_dense_checks(probe) for probe in probes],
+        "steps": list(event.steps),
+        "safety": {"allow": [consent.value for consent in event.consents]},
+    }
+    return _experiment(plan, CellPosition(plan.service.name, None, fault), spec)
+
+
+def _with_dense_checks(probe: Json) -> Json:
+    """Return a probe that runs more often if it only reads a URL. An application's requests keep their pace."""
+    parameters = probe.get("parameters", {})
+    only_reads = "url" in parameters and parameters.get("method", "GET") in ("GET", "HEAD")
+    return {**probe, "intervalSeconds": _DENSE_CHECK_SECONDS} if only_reads and probe["type"] == "http" else probe
 
 
 def _common_fields(plan: ServicePlan, node: str, server_nodes: Sequence[str] = ()) -> Json:
@@ -222,7 +257,7 @@ def _with_deadline(spec: Json) -> Json:
 
 def experiment_file_name(position: CellPosition, name: str) -> str:
     """Return the name of an experiment's file. A folder runs in alphabetical order, so the mildest faults are first."""
-    number = _INSTANCE_FILE_NUMBER if position.dependency is None else _FILE_NUMBERS[position.fault]
+    number = _INSTANCE_FILE_NUMBER if position.is_cut_off else _FILE_NUMBERS[position.fault]
     return f"{number}-{name}.yaml"
 
 
@@ -234,7 +269,7 @@ def experiment_name(position: CellPosition, dependencies: frozenset[str]) -> str
     """
     subject = f"{position.service} {position.dependency or 'instance'}"
     stem = sanitize_name(subject)
-    suffix = "-cut-off" if position.dependency is None else f"-{position.fault}"
+    suffix = "-cut-off" if position.is_cut_off else f"-{position.fault}"
     if _stem_counts(position.service, dependencies)[stem] > 1 or len(stem + suffix) > limits.MAX_NAME_LENGTH:
         suffix = f"-{hashlib.sha256(subject.encode()).hexdigest()[:_DIGEST_LENGTH]}{suffix}"
     return sanitize_name(stem[: limits.MAX_NAME_LENGTH - len(suffix)] + suffix)

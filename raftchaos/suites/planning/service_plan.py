@@ -77,11 +77,13 @@ class Dependency(NamedTuple):
     restart_command: tuple[str, ...] = ()
     """The command from the peer's plug-in folder that restarts it, if the user has given one."""
     host_name: str | None = None
-    """The name by which the service finds it in DNS, if a lookup was seen or the user has given it."""
+    """The name by which the service finds it in DNS, if a lookup, a Kubernetes Service or the user has told it."""
     addresses: tuple[str, ...] = ()
     """For a dependency without a peer, the addresses that the service has dialed, as HOST:PORT."""
     is_looked_up: bool = False
     """Whether a lookup of its name was seen, so that the service does not only look it up at its start."""
+    is_cluster_service: bool = False
+    """Whether the service dials the ClusterIP of a Kubernetes Service, whose name it must have looked up once."""
     list_index: int = 0
     """Its place among the `dependencies` in the service's settings."""
     is_system_program: bool = False
@@ -197,8 +199,9 @@ class ServicePlan(NamedTuple):
 
     @property
     def can_start_under_fault(self) -> bool:
-        """Whether a fault can outlast the service's restart. A new container has a new network, without the fault."""
-        return self.can_restart_service and not self.service.kind.is_containerized
+        """Whether a fault can outlast the service's restart. Only a pod keeps its network when a container ends."""
+        has_lasting_network = self.service.kind is ServiceKind.WORKLOAD or not self.service.kind.is_containerized
+        return self.can_restart_service and has_lasting_network
 
     @property
     def covers_all_links(self) -> bool:
@@ -207,11 +210,12 @@ class ServicePlan(NamedTuple):
 
     @property
     def first_looked_up(self) -> Dependency | None:
-        """The first listed dependency with traffic whose name the service was seen to look up, if any.
+        """The first listed dependency with traffic whose name the service is known to look up, if any.
 
         The cell for DNS is named after it. `init --all` appends new links, so these do not rename the cell.
         """
-        looked_up = (each for each in self.dependencies if each.is_looked_up and not self.lacks_traffic(each))
+        named = (each for each in self.dependencies if each.is_looked_up or each.is_cluster_service)
+        looked_up = (each for each in named if not self.lacks_traffic(each))
         return min(looked_up, key=lambda each: each.list_index, default=None)
 
     def lacks_traffic(self, dependency: Dependency) -> bool:
@@ -226,6 +230,11 @@ class ServicePlan(NamedTuple):
         """
         if not (dependency.is_quiet or dependency.is_idle):
             return []
+        return self.closable_links
+
+    @property
+    def closable_links(self) -> list[Dependency]:
+        """The busy links with lasting connections that a fault on something else may close."""
         may_close_any = Consent.CLOSE_DATABASE_CONNECTIONS in self.consents
         busy = (each for each in self.dependencies if not (each.is_quiet or each.is_idle))
         closable = (each for each in busy if each.may_be_disconnected and (may_close_any or each.speaks_http))

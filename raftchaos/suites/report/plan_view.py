@@ -24,6 +24,7 @@ from raftchaos.suites.planning.plan_check import check_cells
 from raftchaos.suites.planning.selection import Exclusions
 from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.suite_cells import PlannedSource, SuiteCell, cell_document, service_plans, suite_cells
+from raftchaos.suites.planning.workload_events import why_no_replacement
 from raftchaos.verdicts.results.tasks import RefusalView
 
 
@@ -140,6 +141,8 @@ def _left_out_events(plan: SuitePlan, system: SeenSystem, environments: Mapping[
         for dependency in service_plan.dependencies:
             for reason in sorted(left_out_events(service_plan, dependency)):
                 yield LeftOutEvent(service, dependency.name, reason.value)
+        if (replacement_reason := why_no_replacement(service_plan)) is not None:
+            yield LeftOutEvent(service, None, replacement_reason.value)
         if not plan.never and not plan.skip:
             continue
         for position, _ in plan_experiments(service_plan):

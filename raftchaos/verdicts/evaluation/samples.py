@@ -12,7 +12,7 @@ import msgspec
 
 from raftchaos.common.records.record import Count, Finite, PeerMessage, Record, unpack
 from raftchaos.measurements.call_log import CallLog, RequestPeriod
-from raftchaos.measurements.probe_failures import ProbeFailure
+from raftchaos.measurements.probe_failures import ProbeFailure, SequenceFailed, SlowResponse
 from raftchaos.measurements.traffic_bucket import HUNG_AFTER_SECONDS, NO_STATUS_COUNTS, PendingRequests, StatusCounts
 from raftchaos.probes.results.metric_timing import MetricReading
 from raftchaos.probes.results.response_shapes import ResponseBaseline
@@ -20,6 +20,11 @@ from raftchaos.probes.results.service_activity import ServiceActivity
 from raftchaos.probes.results.write_audit import WriteAuditStatus
 
 _NO_PENDING_REQUESTS = PendingRequests()
+
+
+def is_slow(failure: ProbeFailure) -> bool:
+    """Return whether a request has only failed by getting the right response too late."""
+    return isinstance(failure.cause if isinstance(failure, SequenceFailed) else failure, SlowResponse)
 
 
 class ProbeSource(Record, frozen=True, array_like=True, tag="probe"):

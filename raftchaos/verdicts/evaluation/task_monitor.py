@@ -21,7 +21,7 @@ from raftchaos.experiments.reasons.steady_state import (
     SteadyStateReason,
     TargetLost,
 )
-from raftchaos.experiments.resolved import AssertionKind
+from raftchaos.experiments.resolved import AssertionKind, ResolvedOrchestration
 from raftchaos.probes.catalog.base import SampleKind
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe
 from raftchaos.verdicts.evaluation.alert_series import AlertSeries
@@ -37,6 +37,7 @@ from raftchaos.verdicts.evaluation.recovery import CONFIRMATION_SECONDS, slowest
 from raftchaos.verdicts.evaluation.samples import ProbeSource, TaskSample
 from raftchaos.verdicts.evaluation.sequential_test import ALPHA
 from raftchaos.verdicts.evaluation.service.after_restart import RestartSeries
+from raftchaos.verdicts.evaluation.service.replaced_pods import ReplacementSeries, is_replaced
 from raftchaos.verdicts.evaluation.service.series import ServiceSeries
 from raftchaos.verdicts.evaluation.windows import FaultWindow, last_fault_ms, window_since, window_since_one_shot
 
@@ -95,7 +96,7 @@ class TaskMonitor:
         # The traffic probes divide the significance level among them (Bonferroni correction).
         self._alpha = ALPHA / max(1, sum(probe.counts_traffic for probe in orchestration.steady_state))
         self.service_series = {
-            index: ServiceSeries(probe) if ProbePhase.BEFORE in probe.during else RestartSeries(probe)
+            index: _service_series_for(probe, orchestration)
             for index, probe in enumerate(task.probes)
             if probe.watches_service
         }
@@ -312,6 +313,13 @@ def counts_in_window(series: ProbeSeries, window: FaultWindow, now_ms: int) -> C
     )
     stats = worst.reported_stats
     return CountsDuringFaults(int(stats.total), int(stats.bad), worst.reported_outage_ms(now_ms))
+
+
+def _service_series_for(probe: ResolvedProbe, orchestration: ResolvedOrchestration) -> ServiceSeries:
+    """Return an empty series of the kind that a `service` probe needs."""
+    if ProbePhase.BEFORE not in probe.during:
+        return RestartSeries(probe)
+    return ReplacementSeries(probe, orchestration) if is_replaced(probe, orchestration) else ServiceSeries(probe)
 
 
 def _series_for(probe: ResolvedProbe, new_expectations: ExpectationFactory) -> ProbeSeries:

@@ -17,11 +17,17 @@ from raftchaos.common.counters.histogram import LogHistogram
 from raftchaos.common.records.record import MAX_INT64, Count, Record
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.resolved import AssertionKind, ResolvedOrchestration
-from raftchaos.measurements.probe_failures import ProbeFailure, SequenceFailed, SlowResponse
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.verdicts.evaluation.active_intervals import merge_intervals
 from raftchaos.verdicts.evaluation.audit_reads import without_missing_records
-from raftchaos.verdicts.evaluation.samples import AssertionSource, ProbeSample, ProbeSource, SampleSource, TaskSample
+from raftchaos.verdicts.evaluation.samples import (
+    AssertionSource,
+    ProbeSample,
+    ProbeSource,
+    SampleSource,
+    TaskSample,
+    is_slow,
+)
 from raftchaos.verdicts.evaluation.service.records import SECOND_MS
 from raftchaos.verdicts.evaluation.service.series import ServiceSeries
 from raftchaos.verdicts.results.report import ClientKind, ReportedClient, ReportedProbe
@@ -76,11 +82,6 @@ class _Moment(NamedTuple):
     at_ms: int
     is_since_fault: bool
     seen: Seen
-
-
-def is_slow(failure: ProbeFailure) -> bool:
-    """Return whether a request has only failed by getting the right response too late."""
-    return isinstance(failure.cause if isinstance(failure, SequenceFailed) else failure, SlowResponse)
 
 
 def _watchers_of(experiment: ResolvedOrchestration) -> list[ResolvedProbe | ResolvedLoad]:

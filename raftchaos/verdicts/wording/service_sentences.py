@@ -8,6 +8,7 @@ from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, 
 from raftchaos.reports import fixes
 from raftchaos.reports.text import count_of, format_count
 from raftchaos.verdicts.wording.pod_sentences import advise_on_incident, with_incident
+from raftchaos.verdicts.wording.replacement_sentences import REPLACEMENT_ADVICE
 
 _STATUSES_OF_A_STOP: Final = (None, 0, -15, -9, 128 + 15, 128 + 9)
 """The statuses that a process may have after SIGTERM or SIGKILL, also as a shell or the JVM reports them."""
@@ -81,7 +82,7 @@ def correction_for_miss(cause: MissedBecause) -> str:
             assert_never(cause)
 
 
-def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for each cause
+def _evidence(finding: ServiceFinding) -> str:  # noqa: C901, PLR0915 - one flat case for each cause
     subject = _printable(finding.subject or "the service")
     share = f"{finding.count} of {finding.total} requests"
     duration = f"{finding.duration_ms / 1000:.0f} s"
@@ -96,6 +97,21 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901 - one flat case for
             )
         case ServiceCause.WORK_RESUMED:
             return "the service's work resumed, which alone does not show that no job was lost"
+        case ServiceCause.NO_REQUEST_LOST:
+            return f"the replacement of pods cost no request, and {subject} sent {finding.total} meanwhile"
+        case ServiceCause.REQUESTS_LOST:
+            return f"{share} to {subject} failed while pods were replaced, within {duration}"
+        case ServiceCause.CHECKS_LOST:
+            return f"{share} of the probe '{subject}' failed while pods were replaced, within {duration}"
+        case ServiceCause.CALLS_LOST:
+            return (
+                f"{finding.count} of {finding.total} calls from {subject} failed while pods were replaced, "
+                f"within {duration}"
+            )
+        case ServiceCause.NO_WITNESS:
+            return "no caller or check was seen to send enough requests to the service while its pods were replaced"
+        case ServiceCause.LOSSES_MAY_BE_USUAL:
+            return f"{share} at {subject} failed while pods were replaced, but some had failed before too"
         case ServiceCause.ANSWERS_FAILED:
             return f"{share} for {subject} failed"
         case ServiceCause.ANSWERS_LATE:
@@ -200,6 +216,17 @@ def _advise_on_cause(  # noqa: C901 - one case for each cause
     match finding.cause:
         case ServiceCause.REQUESTS_WELL | ServiceCause.WORK_RESUMED | ServiceCause.WELL_AFTER_RESTART:
             return None
+        case ServiceCause.NO_REQUEST_LOST:
+            return None
+        case ServiceCause.REQUESTS_LOST | ServiceCause.CHECKS_LOST | ServiceCause.CALLS_LOST:
+            return REPLACEMENT_ADVICE[Suspect.NO_PRE_STOP]
+        case ServiceCause.NO_WITNESS:
+            return (
+                "Check a URL that leads to the service: add it to the suite's `checks`, or repeat init with --force "
+                "--url URL. A worker needs an audit of its jobs."
+            )
+        case ServiceCause.LOSSES_MAY_BE_USUAL:
+            return "Remove the errors that occur without a fault, and run the experiment again."
         case ServiceCause.ANSWERS_FAILED:
             return fixes.add_fallback(dependency) if finding.is_failure else None
         case ServiceCause.ANSWERS_LATE:
@@ -326,7 +353,7 @@ def _advise_on_suspect(suspect: Suspect, cause: ServiceCause, dependency: str) -
                 "in front of it has kept a fallback, or whether a load balancer or the clients have given up."
             )
         case _:
-            assert_never(suspect)
+            return REPLACEMENT_ADVICE[suspect]
 
 
 def _exit_advice(finding: ServiceFinding, dependency: str) -> str:

@@ -137,6 +137,11 @@ class _Tally(NamedTuple):
         return self._replace(failed=min(self.total, self.failed + count), late=max(0, self.late - count))
 
 
+def is_health_check(route: str) -> bool:
+    """Return whether a route serves no user, going by its name."""
+    return _HEALTH_CHECK.search(route) is not None
+
+
 def learn_routes(baseline: Sequence[Second], earlier: Sequence[Second] = ()) -> dict[str, RouteBaseline]:
     """Return how each route behaved in these seconds. The `earlier` ones only lengthen a streak of good requests."""
     streaks: Counter[str] = Counter()
@@ -387,7 +392,7 @@ def find_unrelated_outage(
         if not usual.is_frequent or usual.may_wait or name == OTHER_ROUTES or has_made_all_calls:
             continue
         evidence = _outage_of(name, tallies, usual, tolerated_ms)
-        if evidence is None or (evidence.cause is ServiceCause.ANSWERS_FAILED and _HEALTH_CHECK.search(name)):
+        if evidence is None or (evidence.cause is ServiceCause.ANSWERS_FAILED and is_health_check(name)):
             continue
         bad_times_ms = {tally.end_ms for tally in tallies if tally.bad}
         bad_seconds = _activities_of(name, (second for second in seconds if second.end_ms in bad_times_ms))
@@ -624,7 +629,7 @@ def are_answered_well(routes: Iterable[str], seconds: Sequence[Second], baseline
 def serves_requests(baselines: Baselines, seconds: Sequence[Second]) -> bool:
     """Return whether all routes worked before the faults, and more than health checks succeeded in these seconds."""
     routes = (route for second in seconds for route in second.activity.routes)
-    has_served = any(route.good > route.declined and not _HEALTH_CHECK.search(route.route) for route in routes)
+    has_served = any(route.good > route.declined and not is_health_check(route.route) for route in routes)
     return has_served and all(usual.worked or not usual.total for usual in baselines.values())
 
 

@@ -1,0 +1,39 @@
+"""The changes to a manifest after which an eviction or a rollout costs no request. Each is one line of YAML."""
+
+from collections.abc import Mapping
+from typing import Final
+
+from raftchaos.experiments.reasons.service import Suspect
+
+PRE_STOP: Final = "lifecycle: {preStop: {sleep: {seconds: 5}}}"
+REPLICAS: Final = "replicas: 2"
+BUDGET: Final = "maxUnavailable: 1"
+SURGE: Final = "strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}"
+READINESS_PROBE: Final = "readinessProbe: {tcpSocket: {port: PORT}, periodSeconds: 2}"
+
+_ACCEPTANCE: Final = "If this loss is acceptable, accept the cell."
+_ALSO_PRE_STOP: Final = f"The container also needs `{PRE_STOP}`, if it has no such hook."
+REPLACEMENT_ADVICE: Final[Mapping[Suspect, str]] = {
+    Suspect.ONE_REPLICA: (
+        f"The only pod stops before its replacement is ready. Set `{REPLICAS}`, and add a PodDisruptionBudget with "
+        f"`{BUDGET}`, so that a drain spares one. {_ALSO_PRE_STOP} {_ACCEPTANCE}"
+    ),
+    Suspect.ONE_REPLICA_WITH_DATA: (
+        "The service is down until a new pod has its volume, and more replicas would not share that data. Only "
+        f"replication with a failover, or callers that retry for this long, can hide that. {_ACCEPTANCE}"
+    ),
+    Suspect.STOPS_FIRST: (
+        f"The old pods stop before a new one is ready. Give the Deployment `{SURGE}`. {_ALSO_PRE_STOP} {_ACCEPTANCE}"
+    ),
+    Suspect.NO_READINESS_PROBE: (
+        f"A new pod gets requests before it listens. Give its container `{READINESS_PROBE}`. {_ALSO_PRE_STOP}"
+    ),
+    Suspect.NO_PRE_STOP: (
+        "A pod is told to stop while requests are still sent to it. Let it go on until they have ended: give its "
+        f"container `{PRE_STOP}`, and keep `terminationGracePeriodSeconds` above that."
+    ),
+    Suspect.ABRUPT_END: (
+        "The preStop hook is not enough. At SIGTERM, the program has to finish its requests and close its idle "
+        "connections. Make the hook outlast the longest request, and `terminationGracePeriodSeconds` the hook."
+    ),
+}
