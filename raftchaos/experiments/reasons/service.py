@@ -133,6 +133,10 @@ class ServiceCause(StrEnum):
     """An earlier task has left the service without `subject`, and that was not back before the first fault."""
 
 
+LOSS_CAUSES: Final = (ServiceCause.REQUESTS_LOST, ServiceCause.CHECKS_LOST, ServiceCause.CALLS_LOST)
+"""The causes with which an eviction or a rollout fails."""
+
+
 class Suspect(StrEnum):
     """The likeliest reason for a failure, or for a lack of evidence. It never decides the result."""
 

@@ -14,7 +14,14 @@ from typing import Final
 from raftchaos.common.text import clip
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.observations import Observation
-from raftchaos.experiments.reasons.service import MAX_NAME_BYTES, ServiceCause, ServiceFinding, ServiceResult, Suspect
+from raftchaos.experiments.reasons.service import (
+    LOSS_CAUSES,
+    MAX_NAME_BYTES,
+    ServiceCause,
+    ServiceFinding,
+    ServiceResult,
+    Suspect,
+)
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.probes.spec.resolved import ResolvedProbe, SourcePolicy
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, WorkloadTrait
@@ -29,11 +36,10 @@ _AFTERMATH_MS: Final = 6000
 """For how long requests count after the replacement. Proxies may still use an old address, or a new pod too early."""
 _DELIVERY_MS: Final = 4000
 """The time that the last of those requests get to end, and their samples to arrive."""
-_LOSSES: Final = (ServiceCause.REQUESTS_LOST, ServiceCause.CHECKS_LOST, ServiceCause.CALLS_LOST)
 _RESULTS: Final = {
     ServiceCause.NO_REQUEST_LOST: ServiceResult.SURVIVED,
     ServiceCause.WORK_RESUMED: ServiceResult.RESUMED,
-    **dict.fromkeys(_LOSSES, ServiceResult.DEGRADED),
+    **dict.fromkeys(LOSS_CAUSES, ServiceResult.DEGRADED),
 }
 """All other causes leave the result unknown."""
 
@@ -121,7 +127,7 @@ class ReplacementSeries(ServiceSeries):
         waiting = None
         if self._now_ms < until_ms + _DELIVERY_MS:
             waiting = self._finding(Evidence(ServiceCause.STILL_OBSERVING))
-        if evidence.cause not in _LOSSES:
+        if evidence.cause not in LOSS_CAUSES:
             return Judgment(waiting or self._finding(evidence), waiting, requests=RequestCounts(evidence.total))
         return Judgment(
             finding=self._finding(evidence),
@@ -150,7 +156,7 @@ class ReplacementSeries(ServiceSeries):
             probe=self.probe.name,
             result=_RESULTS.get(evidence.cause, ServiceResult.UNKNOWN),
             cause=evidence.cause,
-            is_failure=evidence.cause in _LOSSES,
+            is_failure=evidence.cause in LOSS_CAUSES,
             subject=evidence.subject and clip(evidence.subject, MAX_NAME_BYTES),
             count=evidence.count,
             total=evidence.total,
