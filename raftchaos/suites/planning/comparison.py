@@ -11,9 +11,10 @@ from raftchaos.experiments.cell_definition import CellDefinition
 from raftchaos.experiments.suites import ResolvedSuite, SystemPart
 from raftchaos.faults.parameters.common_parameters import is_address
 from raftchaos.faults.results.service_map import ServiceMap
+from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.suites.planning.discovery_memory import DAY_MS, SeenSystem
 from raftchaos.suites.planning.selection import Exclusions
-from raftchaos.suites.planning.service_experiments import can_cut_off_instance
+from raftchaos.suites.planning.service_experiments import can_cut_off_instance, has_own_events
 from raftchaos.suites.planning.system_programs import is_raftchaos, is_system_program
 
 _RECENT_DAYS: Final = 35
@@ -34,7 +35,7 @@ def find_omission(service: SeenService, system: SeenSystem, now_ms: int) -> Omis
         return Omission.OWN
     if is_system_program(service):
         return Omission.SYSTEM_PROGRAM
-    if not current_links(service, system, now_ms) and not can_cut_off_instance(service):
+    if not current_links(service, system, now_ms) and not has_own_events(service):
         return Omission.NOTHING_TO_TEST
     return None
 
@@ -88,7 +89,8 @@ def find_untested(
         if name in tested:
             untested += missing
         elif suite.covers_system and (sanitize_name(name), None) not in known and not exclusions.excludes_service(name):
-            has_cells = bool(missing) or can_cut_off_instance(service)
+            may_replace_pods = Consent.REPLACE_PODS in suite.plan.allow
+            has_cells = bool(missing) or (has_own_events if may_replace_pods else can_cut_off_instance)(service)
             if has_cells and name not in elsewhere and find_omission(service, system, now_ms) is None:
                 untested.append(SystemPart(name))
     if suite.has_impersonation:
