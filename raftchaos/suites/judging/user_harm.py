@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.state.task_summary import FinishedTask
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.redirect import RedirectErrorsIgnored
+from raftchaos.experiments.reasons.service import LOSS_CAUSES, ServiceCause, ServiceFinding
 from raftchaos.probes.spec.resolved import SourcePolicy
 from raftchaos.verdicts.results.report import TaskReport
 from raftchaos.verdicts.results.timeline import WatcherRole, WatcherSeries
@@ -30,6 +31,9 @@ class UserHarm(NamedTuple):
 
 def measure_harm(tested_service: str, summary: FinishedTask, report: TaskReport) -> UserHarm:
     """Return what the faults of a finished task have cost the users."""
+    finding = summary.evaluation.service_finding
+    if finding is not None and finding.cause in LOSS_CAUSES:
+        return _of_replacement(tested_service, finding)
     watchers = report.timeline.watchers if report.timeline else ()
     callers = [series for series in watchers if series.role is WatcherRole.CALLER]
     seen = [_add_up([series], series.service) for series in callers]
@@ -45,6 +49,14 @@ def measure_harm(tested_service: str, summary: FinishedTask, report: TaskReport)
     if own.requests is not None and (is_behind_unread_caller or _severity(own).bad > _severity(front).bad):
         return own
     return front._replace(longest_wait_ms=_longest([front.longest_wait_ms, own.longest_wait_ms]))
+
+
+def _of_replacement(tested_service: str, finding: ServiceFinding) -> UserHarm:
+    """Return the requests that an eviction or a rollout has cost. No timeline has the calls that reached no pod."""
+    requests = RequestCounts(finding.total, finding.count)
+    if finding.cause is ServiceCause.CHECKS_LOST:
+        return UserHarm(requests, are_own_requests=True)
+    return UserHarm(requests, service=tested_service if finding.cause is ServiceCause.CALLS_LOST else finding.subject)
 
 
 def user_watchers(report: TaskReport, counted_at: str | None) -> list[WatcherSeries]:

@@ -6,6 +6,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.common.text import format_names
 from raftchaos.experiments.cells import (
+    WORKLOAD_FAULTS,
     CellFinding,
     CellPosition,
     CellStatus,
@@ -34,7 +35,8 @@ NO_EXPERIMENT: Final = "-"
 """The label of an event that `init` or the user has left out."""
 _MAX_WAITING_ROWS: Final = 12
 """If more rows than this have nothing but "not run", they would hide the results, so a note counts them."""
-_INSTANCE_LABEL: Final = CellEvent.ONE_INSTANCE.value
+_OWN_EVENTS: Final = (CUT_OFF_LABEL, CellEvent.EVICTION, CellEvent.ROLLOUT)
+"""The events that happen to a service itself, and to none of its links."""
 _EXPLANATIONS: Final[Mapping[CellFinding | None, str]] = {
     CellFinding.SLOW_FAILOVER: "checks failed or were too slow, although other instances were running",
     CellFinding.NO_OPEN_CONNECTION: "no connection was open when the failover began",
@@ -77,12 +79,13 @@ def build_table(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> Mat
     cells_at = defaultdict(list)
     for cell in cells:
         cells_at[cell.position.service, cell.position.dependency, event_label(cell.position)].append(cell)
+    with_pods = {cell.position.service for cell in cells if cell.position.fault in WORKLOAD_FAULTS}
     rows = []
     statuses = []
     for service, dependency in sorted(subjects, key=lambda subject: (subject[0], subject[1] is None, subject[1])):
         places = [cells_at[service, dependency, event] for event in events]
         labels = [_place_label(place, dependency, event) for place, event in zip(places, events, strict=True)]
-        rows.append([_row_name(service, dependency), *labels])
+        rows.append([_row_name(service, dependency, has_pods=service in with_pods), *labels])
         statuses.append([None, *map(_most_urgent_status, places)])
     has_gaps = any(NO_EXPERIMENT in row for row in rows)
     notes = _notes(cells, has_gaps=has_gaps, is_planned=is_planned)
@@ -100,11 +103,12 @@ def _place_label(cells: Sequence[MatrixCell], dependency: str | None, event: str
     """Return the text at a place in the table. It is blank where no experiment is to be expected."""
     if cells:
         return "; ".join(map(cell_label, cells))
-    return "" if dependency is None or event == CUT_OFF_LABEL else NO_EXPERIMENT
+    return "" if dependency is None or event in _OWN_EVENTS else NO_EXPERIMENT
 
 
-def _row_name(service: str, dependency: str | None) -> str:
-    return on_one_line(f"{service}: {_INSTANCE_LABEL}" if dependency is None else f"{service} → {dependency}")
+def _row_name(service: str, dependency: str | None, *, has_pods: bool) -> str:
+    own_part = "its pods" if has_pods else CellEvent.ONE_INSTANCE
+    return on_one_line(f"{service}: {own_part}" if dependency is None else f"{service} → {dependency}")
 
 
 def _most_urgent_status(cells: Sequence[MatrixCell]) -> CellStatus | None:

@@ -46,6 +46,11 @@ _EVENTS: Final = {
         "if {service} starts while {dependency} is down",
         "restarted {service} while {dependency} was out of reach",
     ),
+    FaultKind.EVICTION: (
+        "when a pod of {service} is evicted",
+        "evicted a pod of {service}, as the drain of a node does",
+    ),
+    FaultKind.ROLLOUT: ("during a rollout of {service}", "replaced all pods of {service} with the same release"),
 }
 """For each event, the end of a title, and the end of "The test ..."."""
 _CUT_OFF: Final = ("when one instance of {service} is cut off", "cut one instance of {service} off from the network")
@@ -112,7 +117,7 @@ def describe_action(cell: MatrixCell) -> str:
 
 def _event_phrases(cell: MatrixCell, dependency: str | None) -> tuple[str, str]:
     position = cell.position
-    if dependency is None:
+    if position.is_cut_off:
         templates = _CUT_OFF if position.fault is FaultKind.DOWN else _ANY_EVENT
     else:
         templates = _EVENTS.get(position.fault, _ANY_EVENT)
