@@ -20,6 +20,8 @@ const EVENT_LABELS = {
   "dns-failure": "DNS fails",
   "start-during-outage": "start during outage",
   "cut-off": "cut off",
+  eviction: "eviction",
+  rollout: "rollout",
 };
 const EVENTS = Object.keys(EVENT_LABELS);
 

@@ -19,6 +19,10 @@ const CONSENTS = {
     "Restart services",
     "A service is restarted while its dependency is down, and after an experiment has left it broken.",
   ],
+  replacePods: [
+    "Evict and roll out pods",
+    "That loses whatever a drain or a deployment would. Pods with volumes also need the restart of dependencies.",
+  ],
 };
 const LEFT_OUT_REASONS = {
   raftchaos: "it is raftchaos itself",
@@ -46,6 +50,9 @@ const LEFT_OUT_REASONS = {
   dnsBesideOtherLinks: "no DNS failure, because it would also reach other links",
   startWithoutConsent: "no start during an outage unless you opt in to restarting services",
   startWithoutSupervisor: "no start during an outage, because no supervisor is known",
+  replacementWithoutConsent: "no eviction and no rollout unless you opt in to them",
+  replacementWithVolumes: "no eviction and no rollout of pods with volumes unless you opt in to restarting dependencies",
+  replacementWithoutRequests: "no eviction and no rollout, because it serves no requests, and no job is audited",
   startInContainer: "no start during an outage for a container",
   startTakesDownOthers: "no start during an outage, because systemd would also restart a service that has not opted in",
 };
