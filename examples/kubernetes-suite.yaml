@@ -5,7 +5,7 @@ metadata: {name: nightly, namespace: shop}
 spec:
   schedule: {cron: "0 3 * * *", timeZone: Europe/Berlin}
   windowSeconds: 7200
-  allow: [restartDependency, restartService] # both kill a pod
+  allow: [replacePods, restartDependency, restartService] # each ends pods or containers
   checks:
     - url: http://web.shop/
   services:

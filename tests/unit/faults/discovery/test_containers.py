@@ -20,6 +20,7 @@ from raftchaos.faults.results.inventory import (
     LocalService,
     NodeInventory,
     OutboundCall,
+    PodController,
     ServiceListener,
 )
 from raftchaos.faults.selection.destinations import dependency_endpoints
@@ -124,6 +125,41 @@ def destinations(name: str, node: NodeInventory) -> set[str]:
 def test_a_pod_is_named_after_its_workload(kind: str, owner: str, workload: str) -> None:
     manifest = pod("etcd-node1", labels={"pod-template-hash": "5d9c"}, ownerReferences=owned_by(kind, owner))
     assert name_pod(manifest, []).name == f"shop/{workload}"
+
+
+@pytest.mark.parametrize("release", ["5d8f7c9b6d", "77b6c4d5f9"])
+def test_an_argo_rollout_keeps_its_name(release: str) -> None:
+    owners = owned_by("ReplicaSet", f"web-{release}")
+    named = name_pod(pod("web", labels={"rollouts-pod-template-hash": release}, ownerReferences=owners), [])
+    assert (named.name, named.controller) == ("shop/web", PodController.ARGO_ROLLOUT)
+
+
+@pytest.mark.parametrize(
+    ("source", "is_read_only", "has_volumes"),
+    [
+        ("persistentVolumeClaim", False, True),
+        ("hostPath", False, True),
+        ("hostPath", True, False),
+        ("emptyDir", False, False),
+    ],
+)
+def test_only_a_lasting_and_writable_volume_counts(source: str, is_read_only: bool, has_volumes: bool) -> None:
+    container = {"volumeMounts": [{"name": "data", "readOnly": is_read_only}]}
+    manifest = pod("db") | {"spec": {"containers": [container], "volumes": [{"name": "data", source: {}}]}}
+    assert name_pod(manifest, []).has_volumes is has_volumes
+
+
+@pytest.mark.parametrize(
+    ("dialed", "host_name"),
+    [
+        (TcpAddress("10.96.0.5", 80), "provider.shop.svc"),
+        (TcpAddress(NODE_ADDRESS, 30080), None),
+        (TcpAddress("10.88.0.3", PORT), None),
+    ],
+)
+def test_only_a_cluster_ip_stands_for_the_name_of_a_service(dialed: TcpAddress, host_name: str | None) -> None:
+    (link,) = join_inventories({"node": inventory(shop_catalog(), POD_ADDRESSES, dialed)}).links
+    assert (link.dependency, link.cluster_host_name) == ("shop/payments", host_name)
 
 
 def test_a_service_of_another_namespace_is_no_alias() -> None:

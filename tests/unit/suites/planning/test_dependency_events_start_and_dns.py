@@ -73,3 +73,27 @@ def test_dns_fails_although_the_first_link_is_idle() -> None:
     idle = Dependency("mail", "http", "a", is_looked_up=True, is_idle=True)
     plan = PLAN._replace(dependencies=[idle, idle._replace(name="payments", is_idle=False)])
     assert list(written(plan, FaultKind.DNS_FAILURE)) == ["payments"]
+
+
+POD_PLAN = PLAN._replace(
+    service=replace(seen_service("shop/web"), kind=ServiceKind.WORKLOAD),
+    dependencies=[Dependency("shop/db", "postgresql", "a", host_name="db.shop.svc", is_cluster_service=True)],
+)
+
+
+def test_a_pod_starts_during_an_outage_in_its_own_network() -> None:
+    experiment = written(POD_PLAN, FaultKind.START_DURING_OUTAGE)["shop/db"]
+    (step,) = experiment.steps
+    assert [fault.type for fault in step.faults] == ["packet_reject", "pod_restart"]
+    assert step.restarted_in_pods == {"shop/web"}
+    assert experiment.recovery_timeout_seconds > 300  # the kubelet's longest back-off
+
+
+@pytest.mark.parametrize(("consents", "closed"), [((), ()), ((Consent.CLOSE_DATABASE_CONNECTIONS,), ("shop/db",))])
+def test_the_name_of_a_kubernetes_service_needs_no_lookup(
+    consents: tuple[Consent, ...], closed: tuple[str, ...]
+) -> None:
+    plan = POD_PLAN._replace(consents=frozenset(consents))
+    assert written(plan, FaultKind.NEW_ADDRESS)["shop/db"].steps[0].faults[0].parameters["name"] == "db.shop.svc"
+    experiment = written(plan, FaultKind.DNS_FAILURE)["shop/db"]
+    assert (experiment.steps[0].faults[0].common.reconnected, experiment.consents) == (closed, consents)

@@ -1,0 +1,112 @@
+"""Tests of whose failed requests count against an eviction or a rollout, and of what supports a pass."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.experiments.reasons.service import ServiceCause
+from raftchaos.probes.results.service_activity import LinkRole, ServiceActivity
+from raftchaos.verdicts.evaluation.service.lost_requests import Check, Observations, WatchedCaller, judge_replacement
+from raftchaos.verdicts.evaluation.service.records import Evidence, Second
+from tests.support.service_records import activity, link, page
+
+START_MS = 30_000
+END_MS = 40_000
+UNTIL_MS = 46_000
+CLIENT = activity(link(answered_calls=5), background_calls=5)
+LOSING_CLIENT = activity(link(answered_calls=3, lost_calls=2), background_calls=5)
+FRONT = activity(page(), link(answered_calls=2))
+WEB = activity(page())
+CUTTING_WEB = activity(page(good=1, cut_off=1))
+
+
+def seconds(usual: ServiceActivity, **at: ServiceActivity) -> list[Second]:
+    """Return 50 records. A keyword such as `s33` replaces that of one second."""
+    return [Second(1000 * number, at.get(f"s{number}", usual)) for number in range(1, 51)]
+
+
+def checks(*failed_at_ms: int) -> list[tuple[str, list[Check]]]:
+    return [("page", [Check(at_ms, at_ms in failed_at_ms) for at_ms in range(0, 50_000, 200)])]
+
+
+def judge(caller: list[Second] | None = None, **changes: Any) -> Evidence:
+    callers = [] if caller is None else [WatchedCaller("front", True, caller)]
+    seen = Observations("web", seconds(WEB), callers, [])._replace(**changes)
+    return judge_replacement(seen, START_MS, END_MS, UNTIL_MS)
+
+
+def test_the_lost_calls_of_a_caller_without_readable_requests_are_counted() -> None:
+    evidence = judge(seconds(CLIENT, s33=LOSING_CLIENT, s36=LOSING_CLIENT))
+    assert evidence == Evidence(ServiceCause.CALLS_LOST, "front", count=4, total=80, duration_ms=4000)
+
+
+def test_a_caller_that_repeats_a_lost_call_has_lost_no_request() -> None:
+    retrying = activity(page(), link(answered_calls=2, lost_calls=1))
+    evidence = judge(seconds(FRONT, s33=retrying), own_seconds=seconds(WEB, s33=CUTTING_WEB))
+    assert evidence.cause is ServiceCause.NO_REQUEST_LOST
+
+
+def test_the_probes_of_a_worker_do_not_speak_for_its_calls() -> None:
+    worker = activity(page("GET /", with_calls=1), link(answered_calls=5), background_calls=4)
+    losing = replace(worker, links=LOSING_CLIENT.links)
+    assert judge(seconds(worker, s33=losing)).cause is ServiceCause.CALLS_LOST
+
+
+@pytest.mark.parametrize(
+    ("failure", "cause"),
+    [
+        (page(good=1, server_errors=1), ServiceCause.REQUESTS_LOST),
+        (page(good=1, abandoned=1, slowest_ms=3000), ServiceCause.REQUESTS_LOST),
+        (page(good=1, abandoned=1), ServiceCause.NO_REQUEST_LOST),
+        (page(slowest_ms=4000), ServiceCause.NO_REQUEST_LOST),
+        (page("GET /readyz", good=0, server_errors=1), ServiceCause.NO_REQUEST_LOST),
+    ],
+)
+def test_one_failed_request_of_a_user_is_enough(failure: Any, cause: ServiceCause) -> None:
+    assert judge(seconds(FRONT, s44=replace(FRONT, routes=(failure,)))).cause is cause
+
+
+def test_a_failure_long_after_the_replacement_is_not_its_doing() -> None:
+    assert judge(seconds(CLIENT, s48=LOSING_CLIENT)).cause is ServiceCause.NO_REQUEST_LOST
+
+
+@pytest.mark.parametrize(
+    ("failures_during", "cause"),
+    [(1, ServiceCause.NO_REQUEST_LOST), (7, ServiceCause.LOSSES_MAY_BE_USUAL), (20, ServiceCause.CHECKS_LOST)],
+)
+def test_failures_that_occurred_before_have_to_become_more(failures_during: int, cause: ServiceCause) -> None:
+    during = range(31_000, 31_000 + 200 * failures_during, 200)
+    assert judge(checks=checks(5000, 9000, *during)).cause is cause
+
+
+def test_the_usual_errors_of_one_route_do_not_excuse_another() -> None:
+    noisy = page("GET /flaky", good=1, server_errors=1)
+    usual = replace(FRONT, routes=(page(), noisy))
+    evidence = judge(seconds(usual, s33=replace(FRONT, routes=(page(good=1, server_errors=1), noisy))))
+    assert (evidence.cause, evidence.count) == (ServiceCause.REQUESTS_LOST, 1)
+
+
+def test_the_old_pods_can_show_a_loss_but_not_its_absence() -> None:
+    assert judge(own_seconds=seconds(WEB, s33=CUTTING_WEB)).cause is ServiceCause.REQUESTS_LOST
+    encrypted = activity(link(role=LinkRole.CLIENTS, port=443, turns=page("a call to port 443", good=0, cut_off=1)))
+    assert judge(own_seconds=seconds(WEB, s33=encrypted)).cause is ServiceCause.REQUESTS_LOST
+    assert judge().cause is ServiceCause.NO_WITNESS
+
+
+def test_a_stream_may_end_with_its_pod() -> None:
+    streaming = activity(page(), page("GET /events", good=0, pending=1, oldest_pending_ms=9000))
+    own_seconds = seconds(streaming, s33=activity(page("GET /events", good=0, cut_off=1)))
+    assert judge(own_seconds=own_seconds, checks=checks()).cause is ServiceCause.NO_REQUEST_LOST
+
+
+def test_checks_do_not_speak_for_a_service_without_clients() -> None:
+    idle = seconds(activity(page("GET /healthz")))
+    assert judge(own_seconds=idle, checks=checks()).cause is ServiceCause.NO_WITNESS
+    assert judge(own_seconds=idle, last_job_done_ms=END_MS + 1).cause is ServiceCause.WORK_RESUMED
+
+
+def test_a_caller_that_is_silent_or_partly_observed_supports_no_pass() -> None:
+    assert judge(seconds(activity(link()))).cause is ServiceCause.NO_WITNESS
+    assert judge(seconds(CLIENT)[:38]).cause is ServiceCause.NOT_OBSERVED
+    assert judge(seconds(replace(CLIENT, is_incomplete=True))).cause is ServiceCause.NOT_OBSERVED
