@@ -6,6 +6,7 @@ The package lives beside the faults because it finds a service as they do, and n
 - `capture` copies an instance's packets with nftables rules, and has the copies counted by a sandboxed process
   (`raftchaos.probes.service`).
 - `processes` follows an instance's processes, and `connections` lists its open connections.
+- `pod_status` polls the status of a pod, from which `pod_history` derives why a container has ended.
 - `observer` combines all of that into one `ServiceActivity` for each second and instance.
 
 `raftchaos/probes/DESIGN.md` gives the reasons for the design.

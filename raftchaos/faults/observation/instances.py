@@ -20,6 +20,7 @@ from raftchaos.faults.machine.procfs import read_process
 from raftchaos.faults.netstack import netns
 from raftchaos.faults.netstack.netns import NetNamespace
 from raftchaos.faults.netstack.sock_diag import Endpoint
+from raftchaos.faults.observation.pod_status import PodIdentity
 from raftchaos.faults.results.inventory import LocalService, NodeInventory, ServiceKind
 from raftchaos.faults.rules.observation_rules import WatchedSockets
 from raftchaos.faults.selection import resolver
@@ -90,12 +91,13 @@ class Instance:
     pids: frozenset[int]
     dependency: frozenset[Endpoint] = frozenset()
     """The addresses at which it reaches the dependency, including former ones."""
-    is_pod: bool = False
+    pod: PodIdentity | None = None
+    """The pod that the instance is, or last was."""
 
     @property
     def may_run_elsewhere(self) -> bool:
         """Whether it is a pod that is gone. A pod outlives a crash of its program, so this one was deleted."""
-        return self.is_pod and self.namespace is None
+        return self.pod is not None and self.namespace is None
 
 
 class InstanceFinder:
@@ -224,8 +226,14 @@ class InstanceFinder:
             sockets=WatchedSockets(client.owner, listeners),
             pids=client.pids or frozenset(),
             dependency=frozenset().union(*(instance.dependency for instance in earlier_instances)),
-            is_pod=service.kind is ServiceKind.WORKLOAD,
+            pod=_identify_pod(service),
         )
+
+
+def _identify_pod(service: LocalService) -> PodIdentity | None:
+    if service.kind is not ServiceKind.WORKLOAD or service.pod_uid is None:
+        return None
+    return PodIdentity(service.name.partition("/")[0], service.pod_uid)
 
 
 def _is_within_confinement(service: LocalService, step: ResolvedStep) -> bool:

@@ -1,7 +1,8 @@
-"""Produces one `ServiceActivity` for each second and each instance of a service, in two threads of its own.
+"""Produces one `ServiceActivity` for each second and each instance of a service, in threads of its own.
 
 One thread looks up the instances, which may wait for a container engine, Kubernetes or other nodes. The other watches
-the instances of the latest lookup, so that their seconds keep their length.
+the instances of the latest lookup, so that their seconds keep their length. In Kubernetes, a third one reads
+the status of their pods.
 """
 
 import logging
@@ -17,9 +18,11 @@ from raftchaos.faults.netstack.netns import CommandError, NamespaceGoneError
 from raftchaos.faults.observation.capture import PacketCapture
 from raftchaos.faults.observation.connections import ConnectionTracker, KnownPorts, LinkName
 from raftchaos.faults.observation.instances import Instance, InstanceFinder, Observation
+from raftchaos.faults.observation.pod_status import PodStatusReader
 from raftchaos.faults.observation.processes import ExitStatuses, ProcessTracker
 from raftchaos.faults.requirements import capabilities
 from raftchaos.measurements.probe_failures import ServiceNotObservable
+from raftchaos.probes.results.pod_incidents import IncidentKind, PodIncident
 from raftchaos.probes.results.service_activity import MAX_LINKS, LinkActivity, LinkRole, ServiceActivity
 from raftchaos.probes.service.ipc import ReportRequest, TrafficReport
 
@@ -37,6 +40,7 @@ _MAX_LOOKUP_CPU_SHARE: Final = 0.01
 _MAX_URGENT_LOOKUP_CPU_SHARE: Final = 0.04
 """A lookup reads all processes of the node. On a large host, these shares make it rarer."""
 _RETRY_SECONDS: Final = 1.0
+_POD_STATUS_SECONDS: Final = 1.0
 
 log = logging.getLogger(__name__)
 
@@ -70,10 +74,11 @@ class InstanceObserver:
                 self._fail(error)
         return has_main_ended or not previous_pids or not self._processes.pids
 
-    def report(self, instance: Instance) -> ObservationResult | None:
+    def report(self, instance: Instance, incidents: tuple[PodIncident, ...] | None = None) -> ObservationResult | None:
         """Return what has happened since the previous report, or None if there is nothing to judge.
 
         That is so while the observation starts, and from the deletion of a pod until this node gets its replacement.
+        An eviction shows in the pod's status only when the pod is gone, and is reported all the same.
         """
         traffic = TrafficReport(is_incomplete=instance.namespace is not None)
         open_links: dict[LinkName, LinkActivity] = {}
@@ -95,14 +100,15 @@ class InstanceObserver:
             return problem
         if instance.may_run_elsewhere:
             self._has_gap = True
-            return None
+            if not any(incident.kind is IncidentKind.EVICTED for incident in incidents or ()):
+                return None
         if not self._has_reported:
             # The first second with rules is only a part of one.
             self._has_reported = is_capturing or not self._processes.pids
             return None
         processes = self._processes.report()
         is_incomplete = traffic.is_incomplete or self._has_gap
-        self._has_gap = not is_capturing and instance.namespace is not None
+        self._has_gap = instance.may_run_elsewhere or (not is_capturing and instance.namespace is not None)
         return ServiceActivity(
             processes=processes.total_count,
             lasting_processes=processes.lasting_count,
@@ -116,6 +122,7 @@ class InstanceObserver:
             uptime_ms=processes.uptime_ms,
             descriptors=processes.descriptors,
             threads=processes.threads,
+            pod_incidents=incidents,
         )
 
     def close(self) -> None:
@@ -167,18 +174,25 @@ class ServiceObserver:
     """Watches all instances of one service on this node until it is stopped."""
 
     def __init__(
-        self, observation: Observation, finder: InstanceFinder, on_result: Callable[[ObservationResult], None]
+        self,
+        observation: Observation,
+        finder: InstanceFinder,
+        on_result: Callable[[ObservationResult], None],
+        pod_status: PodStatusReader | None = None,
     ) -> None:
         """Start to watch. `on_result` is called in another thread, at the end of each second."""
         self.observation = observation
         """What to watch. It may be replaced when a task gets other pods."""
         self._finder = finder
         self._on_result = on_result
+        self._pod_status = pod_status
         self._latest_lookup: Mapping[str, Instance] | ServiceNotObservable = {}
         self._urgent_until = 0.0
         self._stop = threading.Event()
         self._watching = threading.Thread(target=self._watch, name="observer", daemon=True)
         threading.Thread(target=self._look_up, name="observer-lookup", daemon=True).start()
+        if pod_status is not None:
+            threading.Thread(target=self._poll_pods, args=(pod_status,), name="observer-pods", daemon=True).start()
         self._watching.start()
 
     def stop(self) -> None:
@@ -221,6 +235,12 @@ class ServiceObserver:
         while self._urgent_until < time.monotonic() < due_at and not self._stop.wait(1 / _UPDATES_PER_SECOND):
             continue
 
+    def _poll_pods(self, pod_status: PodStatusReader) -> None:
+        while not self._stop.wait(_POD_STATUS_SECONDS):
+            lookup = self._latest_lookup
+            if not isinstance(lookup, ServiceNotObservable):
+                pod_status.poll({label: instance.pod for label, instance in lookup.items() if instance.pod})
+
     def _watch(self) -> None:
         observers: dict[str, InstanceObserver] = {}
         statuses = ExitStatuses()
@@ -260,7 +280,8 @@ class ServiceObserver:
             return max(due_at, time.monotonic())
         is_late = time.monotonic() - due_at > _MAX_LATENESS_SECONDS
         for label, instance in lookup.items():
-            result = observers[label].report(instance)
+            incidents = None if self._pod_status is None else self._pod_status.take(label)
+            result = observers[label].report(instance, incidents)
             if is_late and isinstance(result, ServiceActivity):
                 result = structs.replace(result, is_incomplete=True)
             if result is not None:

@@ -5,8 +5,11 @@ import contextlib
 from collections.abc import Callable, Mapping
 from functools import partial
 
+from raftchaos.common.errors import UsageError
+from raftchaos.common.network.kubernetes import Kubernetes, in_cluster_url
 from raftchaos.faults.observation.instances import InstanceFinder, Observation, kubernetes_authorizer
 from raftchaos.faults.observation.observer import ObservationResult, ServiceObserver
+from raftchaos.faults.observation.pod_status import PodStatusReader
 from raftchaos.faults.selection.resolver import ServiceResolver
 
 
@@ -22,6 +25,7 @@ class ServiceObservers:
         """Create the collection. `on_result` receives the key of a probe and each of its results."""
         self._services = services
         self._authorize = kubernetes_authorizer(kubernetes_node) if kubernetes_node else None
+        self._kubernetes_node = kubernetes_node
         self._on_result = on_result
         self._observers: dict[str, ServiceObserver] = {}
 
@@ -35,7 +39,7 @@ class ServiceObservers:
             else:
                 finder = InstanceFinder(self._services, self._authorize)
                 deliver = partial(self._deliver, asyncio.get_running_loop(), key)
-                self._observers[key] = ServiceObserver(observation, finder, deliver)
+                self._observers[key] = ServiceObserver(observation, finder, deliver, self._create_pod_reader())
 
     async def run(self) -> None:
         """Wait until cancelled, and then stop all observers."""
@@ -43,6 +47,12 @@ class ServiceObservers:
             await asyncio.Event().wait()
         finally:
             self.set_observations({})
+
+    def _create_pod_reader(self) -> PodStatusReader | None:
+        if self._kubernetes_node:
+            with contextlib.suppress(UsageError):  # The peer has the label of a node, but does not run in a pod.
+                return PodStatusReader(Kubernetes(in_cluster_url()), self._kubernetes_node)
+        return None
 
     def _deliver(self, loop: asyncio.AbstractEventLoop, key: str, result: ObservationResult) -> None:
         with contextlib.suppress(RuntimeError):  # The loop has been closed.

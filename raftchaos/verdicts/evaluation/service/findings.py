@@ -12,10 +12,18 @@ from raftchaos.cluster.state.execution import ExecutionState
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult, Suspect, WatcherFinding
+from raftchaos.experiments.reasons.service import (
+    ServiceCause,
+    ServiceFinding,
+    ServiceResult,
+    Suspect,
+    WatcherFinding,
+    incident_of,
+)
 from raftchaos.experiments.reasons.steady_state import Confounded
 from raftchaos.experiments.statuses import ReasonCategory
 from raftchaos.verdicts.evaluation.causes.confounders import find_confounder
+from raftchaos.verdicts.evaluation.service import pod_causes
 from raftchaos.verdicts.evaluation.service.judge import Judgment
 from raftchaos.verdicts.evaluation.service.series import ServiceSeries, worst_finding
 
@@ -26,9 +34,8 @@ _MIN_WITNESSED_SHARE: Final = 0.25
 def find_service_failure(state: ExecutionState, task: Task, all_series: Iterable[ServiceSeries]) -> Explanation | None:
     """Return why a task must end because a `service` probe has seen a failure under its faults, or None."""
     for series in all_series:
-        for judgment in series.judgments():
-            if judgment.failure is None:
-                continue
+        for judgment in series.failed_judgments():
+            assert judgment.failure is not None
             if confounded := _confound(state, task, judgment.failure, judgment.failed_at_ms):
                 return Explanation.of(ReasonCategory.UNKNOWN, confounded)
             return Explanation.of(ReasonCategory.STEADY_STATE, judgment.failure)
@@ -55,6 +62,7 @@ def with_service_finding(
         finding = replace(
             finding, has_unchecked_work=own_finding.has_unchecked_work, only_listens=own_finding.only_listens
         )
+        finding = pod_causes.with_incident_behind(finding, incident_of(own_finding))
     damage = [instance_damage for series in (*tested, *watchers) for instance_damage in series.damage()]
     own_series = next(series for series in tested if series.probe.name == own_finding.probe)
     evaluation = replace(

@@ -42,7 +42,7 @@ from raftchaos.verdicts.evaluation.expectation_status import ExpectationStatus
 from raftchaos.verdicts.evaluation.probe_series import ProbeSeries
 from raftchaos.verdicts.evaluation.recovery import until_recovered_limit_ms
 from raftchaos.verdicts.evaluation.samples import ProbeSample
-from raftchaos.verdicts.evaluation.service import marks
+from raftchaos.verdicts.evaluation.service import marks, pod_causes
 from raftchaos.verdicts.evaluation.service.judge import BaselineMemo, Judgment, judge_service
 from raftchaos.verdicts.evaluation.service.records import (
     Body,
@@ -100,6 +100,7 @@ class ServiceSeries(ProbeSeries):
         """The instances by node and name."""
         self._last_report_ms: dict[str, int] = {}
         self._last_assigned_ms = 0
+        self._now_ms = 0
         self._check_bodies: dict[str, list[Body]] = {}
         self._failure_streaks: dict[str, tuple[int, ProbeFailure | None]] = {}
         self._node_beyond_limit: str | None = None
@@ -136,6 +137,8 @@ class ServiceSeries(ProbeSeries):
             return
         instance.seconds.append(Second(sample.at_ms, activity))
         instance.new_seconds += 1
+        if activity.pod_incidents:
+            instance.judgment = None  # A crash may be waiting for its cause.
         if activity.is_from_earlier_task:
             return
         for route in activity.routes:
@@ -156,6 +159,7 @@ class ServiceSeries(ProbeSeries):
         self._runs = runs
 
     def update(self, now_ms: int, windows: Sequence[FaultWindow], until_ms: int) -> None:
+        self._now_ms = now_ms
         first_fault_ms = min((run.granted_ms for run in self._runs if run.granted_ms), default=MAX_INT64)
         for instance in self._instances.values():
             if len(instance.seconds) > _MAX_SECONDS:
@@ -250,11 +254,20 @@ class ServiceSeries(ProbeSeries):
             inputs = faults, expectations.lasting_part()
             is_due = instance.new_seconds > len(instance.seconds) // _SECONDS_PER_JUDGMENT + self.skipped_seconds
             if instance.judgment is None or is_due or inputs != instance.inputs:
-                instance.judgment = judge_service(instance.seconds, faults, expectations, instance.memo)
+                judgment = judge_service(instance.seconds, faults, expectations, instance.memo)
+                instance.judgment = pod_causes.explain(judgment, instance.seconds, faults)
                 instance.inputs = inputs
                 instance.new_seconds = 0
             judgments.append(instance.judgment)
         return judgments or [judge_service((), (), Expectations(self.probe.name, self.probe.watched_dependency))]
+
+    def failed_judgments(self) -> list[Judgment]:
+        """Return the judgments with a failure under the faults, except a crash whose cause is about to be read."""
+        return [
+            judgment
+            for instance, judgment in zip(self._instances.values(), self.judgments(), strict=False)
+            if judgment.failure is not None and not pod_causes.awaits_cause(judgment, instance.seconds, self._now_ms)
+        ]
 
     @property
     def instance_count(self) -> int:
