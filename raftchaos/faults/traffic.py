@@ -92,6 +92,18 @@ class SocketOwner:
 
 
 @dataclass(frozen=True, slots=True)
+class Sidecar:
+    """A proxy to which NAT leads the calls of the other programs in its network namespace, as in a service mesh."""
+
+    ports: frozenset[int]
+    """The ports on loopback at which it receives them."""
+    uids: tuple[int, ...]
+    intercepted: frozenset[Endpoint]
+    """The dialed addresses whose calls it was seen to receive."""
+    pids: frozenset[int] = field(default=frozenset(), compare=False)
+
+
+@dataclass(frozen=True, slots=True)
 class Client:
     """The selected programs of one network namespace."""
 
@@ -122,3 +134,10 @@ class Traffic:
     """The TCP addresses as the client dials them, or None for all of the client's traffic."""
     reconnected: frozenset[Endpoint] = frozenset()
     """The addresses of `Selection.reconnected`."""
+    sidecar: Sidecar | None = None
+    """The sidecar behind which the traffic is selected, if the client has one."""
+
+    @property
+    def sidecar_ports(self) -> frozenset[int]:
+        """The ports of that sidecar. There are none without one."""
+        return frozenset() if self.sidecar is None else self.sidecar.ports

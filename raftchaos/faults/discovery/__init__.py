@@ -7,6 +7,7 @@ A node's *inventory* lists its services with their processes and addresses. Faul
 - `containers` asks Docker or Kubernetes for names and forwarded addresses. `workloads` interprets the latter's answers.
 - `inventory` reads the processes, with the socket tables and addresses of their network namespaces.
 - `watch` adds the connections of some seconds. It learns of short ones from `tracepoint`.
+- `sidecars` finds the proxy of a service mesh, so that a call which it relays counts once.
 - `connection_use` tells `watch` which connections last, and which are idle.
 - `protocol_observer` tells `watch` which `protocol_signatures` arrive on each connection, with a `socket_filter`.
 - `unix_sockets` tells `watch` which services have connections that it cannot see.

@@ -24,6 +24,7 @@ from raftchaos.faults.discovery.naming import ServiceName, program_name
 from raftchaos.faults.discovery.protocol_observer import CallConnections, ProtocolObserver, received_protocols
 from raftchaos.faults.discovery.releases import find_releases
 from raftchaos.faults.discovery.server_names import name_servers
+from raftchaos.faults.discovery.sidecars import find_sidecar
 from raftchaos.faults.discovery.tracepoint import (
     Connected,
     ConnectionTrace,
@@ -98,11 +99,15 @@ class _Watch:
         self._gaps: list[DiscoveryGap] = []
         self._is_truncated = False
         self._observed: list[NetNamespace] = []
+        self._sidecar_pids: set[int] = set()
+        """The sidecars of meshes, whose calls only repeat those of their pods' programs."""
         self._earlier_sockets: dict[int, set[int]] | None = None
         """The inodes of the connections that were open `LASTING_SECONDS` before the end, by their namespace."""
 
     def run(self) -> NodeInventory:
         self._observed = self._find_namespaces() if self._seconds else []
+        for sidecar in filter(None, map(find_sidecar, self._observed)):
+            self._sidecar_pids |= sidecar.pids
         with (
             contextlib.closing(ProtocolObserver(self._observed)) as observer,
             LookupObserver(self._observed) as lookups,
@@ -140,7 +145,7 @@ class _Watch:
             is_last_round = self._is_over()
             cpu_before = time.thread_time()
             for event in trace.read(min(_STOP_CHECK_SECONDS, self._remaining_seconds())):
-                if call := clients.apply(event):
+                if (call := clients.apply(event)) and event.pid not in self._sidecar_pids:
                     self._count(call)
             if is_last_round:
                 break
@@ -182,6 +187,8 @@ class _Watch:
         namespaces = self._reader.read_namespaces()
         for namespace in namespaces.values():
             add_sockets(namespace, with_clients=True)
+            repeated = {inode for inode, owner in namespace.owners.items() if owner.pid in self._sidecar_pids}
+            namespace.table.clients[:] = [client for client in namespace.table.clients if client.inode not in repeated]
         return namespaces
 
     def _count(self, call: _Call) -> None:

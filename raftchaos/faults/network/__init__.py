@@ -13,7 +13,7 @@ The faults are `partition`, `packet_loss`, `packet_reject`, `dead_connections`, 
 
 - `nft_fault` and `tc_fault` contain the base classes.
 - `self_isolation_check` refuses faults that would cut the peer off from its cluster.
-- `exemption_policy` decides which traffic a fault spares.
+- `exemption_policy` decides which traffic a fault spares, and `kubelet_exemption` finds the kubelet's probes.
 - `open_connections` finds and resets the selected connections.
 - `delay_worker` and `delay_process` delay packets where the kernel lacks netem.
 - `temporary_routes` serves `address_change`, which moves a name.

@@ -122,7 +122,8 @@ class AddressChange(NftFault[AddressChangeParameters]):
         old_endpoints = frozenset(endpoint for endpoint in endpoints if endpoint.address in moves)
         ports = {new: sorted(port for address, port in old_endpoints if address == old) for old, new in moves.items()}
         self._plans[target] = _Plan(moves, ports)
-        return replace(selection, dependency=None), replace(traffic, destinations=old_endpoints)
+        # Behind a sidecar, the rules would follow NAT, and take the new address for the old one.
+        return replace(selection, dependency=None), replace(traffic, destinations=old_endpoints, sidecar=None)
 
     def dry_run(self, parameters: AddressChangeParameters, target: str) -> str:
         """Say which addresses would change."""

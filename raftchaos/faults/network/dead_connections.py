@@ -21,6 +21,7 @@ from raftchaos.faults.netstack import stray_syn
 from raftchaos.faults.network import open_connections
 from raftchaos.faults.network.nft_fault import NetworkInjection, NftFault, build_packet_match
 from raftchaos.faults.results import counters
+from raftchaos.faults.rules.exemptions import Exemptions
 from raftchaos.faults.rules.ruleset import PacketAction, PacketMatch, RuleSpec, dead_connection_action
 
 
@@ -47,7 +48,9 @@ class DeadConnectionsFault(NftFault[DeadConnectionsParameters]):
         """Install rules for the connections that are open now, and reset them at their servers."""
         find_selected = partial(open_connections.find_selected, rule_spec.packet_match)
         connections = tuple(connection.ends for connection in await self.call_in_namespace(injection, find_selected))
-        rule_spec = replace(rule_spec, packet_match=PacketMatch(connections=connections))
+        # The kubelet may have opened one of them since its connections were listed.
+        exemptions = Exemptions(kubelet_probes=rule_spec.packet_match.exemptions.kubelet_probes)
+        rule_spec = replace(rule_spec, packet_match=PacketMatch(connections=connections, exemptions=exemptions))
         await super().install(injection, parameters, rule_spec)
         if connections:
             counters.add(injection.effect, {"affected": len(connections), "connections": len(connections)})

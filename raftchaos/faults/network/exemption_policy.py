@@ -4,6 +4,8 @@ A fault that names ports or a dependency affects what it names, apart from its o
 off everything, so it also spares the peers' own traffic, SSH, and the monitoring on which the verdict rests. Traffic of
 the probes to the service is never spared by default, because that would hide the outage.
 
+In Kubernetes, every fault spares the kubelet's probes. A sidecar's connections within its pod are spared too.
+
 Only `look_up` performs I/O.
 """
 
@@ -12,6 +14,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final
 
+from raftchaos.faults.netstack import sock_diag
 from raftchaos.faults.parameters.network_parameters import (
     NamespaceParameters,
     NetworkParameters,
@@ -98,6 +101,21 @@ def with_exemptions(
     is_whole_host = packet_match.hosts is None and packet_match.interface is None and parameters.service is None
     public_endpoints = tuple((address, port) for address, port in verdict.service if not address.is_loopback)
     return replace(packet_match, exemptions=exemptions, probed_servers=public_endpoints if is_whole_host else ())
+
+
+def sparing_kubelet(packet_match: PacketMatch, open_probes: tuple[sock_diag.Endpoint, ...]) -> PacketMatch:
+    """Return the match without the kubelet's probes, and without the neighbor discovery that they need over IPv6."""
+    has_ports = bool(packet_match.ports or packet_match.local_ports)
+    keeps_link = packet_match.exemptions.keeps_link or not has_ports
+    exemptions = replace(packet_match.exemptions, kubelet_probes=open_probes, keeps_link=keeps_link)
+    return replace(packet_match, exemptions=exemptions)
+
+
+def behind_sidecar(packet_match: PacketMatch, sidecar_ports: frozenset[int]) -> PacketMatch:
+    """Return the match without the connections to a sidecar, unless it asks for loopback, over which those run."""
+    if packet_match.interface == "lo":
+        return packet_match
+    return replace(packet_match, exemptions=replace(packet_match.exemptions, sidecar_ports=sidecar_ports))
 
 
 def _find_scrapes(path: str, verdict: VerdictEndpoints, peers: Sequence[Endpoint]) -> Scrapes | None:

@@ -16,7 +16,7 @@ import time
 from abc import abstractmethod
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
+from functools import cache, partial
 from typing import NamedTuple
 
 from raftchaos.common.errors import InjectionFailed, NotFound, Refused, RevertFailed
@@ -24,11 +24,13 @@ from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.system.threads import Batcher, run_blocking
 from raftchaos.common.text import join_names
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone, check_discovered_target
+from raftchaos.faults.discovery.sidecars import find_sidecar
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.netstack import netns, nftables
 from raftchaos.faults.netstack.netns import COMMAND_LIMIT, CommandError, CommandLimit, NamespaceGoneError, NetNamespace
 from raftchaos.faults.netstack.nftables import install_rules, refill_sets
 from raftchaos.faults.network import exemption_policy, live_rules, open_connections, self_isolation_check, undo
+from raftchaos.faults.network.kubelet_exemption import KubeletExemption, find_exemption, may_block_probes
 from raftchaos.faults.parameters.network_parameters import NamespaceParameters, NetworkParameters, port_range
 from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.results import counters
@@ -41,6 +43,7 @@ from raftchaos.faults.spec.safeguards import SELF_HARM
 from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.faults.target_cache import TargetCache
 from raftchaos.faults.traffic import Selection, Traffic
+from raftchaos.proxy.spec.kubelet_probes import KUBELET_PROBES_SAFEGUARD
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +57,9 @@ class TargetLocation:
     interface_index: int = 0
     """The index of the interface, which survives a rename, or 0 if the fault does not need it."""
     verdict: exemption_policy.VerdictEndpoints = field(default_factory=exemption_policy.VerdictEndpoints)
+    kubelet: KubeletExemption | None = None
+    sidecar_ports: frozenset[int] = frozenset()
+    """The ports of the namespace's sidecar, for a fault that selects no traffic by name."""
 
 
 @dataclass(slots=True)
@@ -92,6 +98,8 @@ class NetworkInjection:
     """The follower of the traffic that was selected by name. It keeps running between the beats of a pulse."""
     install_lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Keeps the follower's changes from being lost while the rules are installed."""
+    probe_tags: contextlib.ExitStack = field(default_factory=contextlib.ExitStack)
+    """Holds the node's table that tags the kubelet's probes, until the revert."""
 
 
 class _Installation(NamedTuple):
@@ -262,8 +270,16 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
             # This call is made only for its safety check, which may raise `Refused`.
             self._checked_match(parameters, location, networks, cluster_endpoints, traffic_by_target.get(target))
         verdict = exemption_policy.look_up(parameters, node.verdict_traffic)
+        spares_kubelet = bool(self._host.kubernetes_node) and KUBELET_PROBES_SAFEGUARD not in node.disabled_safeguards
+        read_inventory = cache(self._host.services.read_local)
         for target, location in locations.items():
-            self._resolved[target] = replace(location, verdict=verdict)
+            kubelet = None
+            is_exposed = may_block_probes(location.namespace, traffic_by_target.get(target))
+            if spares_kubelet and is_exposed and isinstance(parameters, NetworkParameters):
+                kubelet = find_exemption(location.namespace, read_inventory())
+            sidecar = None if selection else find_sidecar(location.namespace)
+            sidecar_ports = frozenset() if sidecar is None else sidecar.ports
+            self._resolved[target] = replace(location, verdict=verdict, kubelet=kubelet, sidecar_ports=sidecar_ports)
         return tuple(sorted(locations))
 
     def traffic_access(self, parameters: P, target: str) -> TrafficAccess:
@@ -355,6 +371,7 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
         if is_replaceable and injection.namespace_fd is None:
             await self._translate_errors(run_blocking(_pin_namespace, injection))
         await self.prepare(injection, parameters)
+        packet_match = await self._spare_sidecar_and_kubelet(injection, packet_match, cluster_endpoints)
         async with injection.install_lock:
             if injection.follower is not None:
                 packet_match = replace(packet_match, traffic=injection.follower.traffic)
@@ -376,6 +393,23 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
                 )
 
             injection.host_watcher = host_resolver.HostWatcher(host_names, networks, add_addresses)
+
+    async def _spare_sidecar_and_kubelet(
+        self,
+        injection: NetworkInjection,
+        packet_match: PacketMatch,
+        cluster: Sequence[tuple[self_isolation_check.Address, int]],
+    ) -> PacketMatch:
+        """Return the match without the calls to a sidecar and the kubelet's probes, and start to tag those."""
+        location = injection.location
+        traffic = packet_match.traffic
+        sidecar_ports = location.sidecar_ports if traffic is None else traffic.sidecar_ports
+        packet_match = exemption_policy.behind_sidecar(packet_match, sidecar_ports)
+        if location.kubelet is None:
+            return packet_match
+        peers = cluster if location.allows_self_harm and location.namespace.is_own else ()
+        open_probes = await self._translate_errors(run_blocking(location.kubelet.start, injection.probe_tags, peers))
+        return exemption_policy.sparing_kubelet(packet_match, open_probes)
 
     async def _close_other_connections(self, injection: NetworkInjection, key: str, others: Traffic) -> None:
         """Reset the client's open connections to its other dependencies. New ones work.
@@ -467,6 +501,7 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
         if problems:
             raise RevertFailed("; ".join(problems))
         injection.may_be_active = False
+        await run_blocking(injection.probe_tags.close)
         return dict(injection.effect)
 
     async def _run_undo_step(self, injection: NetworkInjection, step: UndoStep) -> None:
@@ -538,6 +573,7 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
             await self._stop_host_watcher(injection)
             if injection.follower is not None:
                 await injection.follower.stop()
+            injection.probe_tags.close()
             if injection.namespace_fd is not None:
                 os.close(injection.namespace_fd)
 
@@ -553,9 +589,9 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
         return [known_by_name.get(name, (key, f"network:{name}")) for name, key in active_keys_by_name.items()]
 
     @staticmethod
-    async def _translate_errors(operation: Awaitable[object]) -> None:
+    async def _translate_errors[T](operation: Awaitable[T]) -> T:
         try:
-            await operation
+            return await operation
         except CommandError as error:
             raise InjectionFailed(f"nftables rejected the rules: {error}") from None
 

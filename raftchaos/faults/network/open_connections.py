@@ -15,6 +15,7 @@ from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from raftchaos.faults.discovery.sidecars import without_inner_legs
 from raftchaos.faults.netstack import nftables, sock_diag, stray_syn
 from raftchaos.faults.netstack.sock_diag import TcpSocket
 from raftchaos.faults.rules.exemptions import Exemptions
@@ -45,7 +46,7 @@ def find_selected(packet_match: PacketMatch) -> list[TcpSocket]:
     """
     connections = [
         connection
-        for connection in sock_diag.list_established()
+        for connection in without_inner_legs(sock_diag.list_established(), packet_match.exemptions.sidecar_ports)
         if _has_selected_ends(packet_match, connection) and not connection.is_proxy_socket
     ]
     if packet_match.traffic is None:
@@ -124,6 +125,7 @@ def _is_exempt(exemptions: Exemptions, connection: TcpSocket) -> bool:
     return (
         _leads_to(exemptions.hosts, connection)
         or connection.local.port in exemptions.local_ports
+        or any(end in (exemptions.kubelet_probes or ()) for end in connection.ends)
         or any(_is_in_ranges(end.port, exemptions.ports) or end in exemptions.servers for end in connection.ends)
     )
 
@@ -132,7 +134,7 @@ def _select_traffic(traffic: Traffic, connections: list[TcpSocket]) -> list[TcpS
     """Apply the conditions of `raftchaos.faults.rules.selection_rules` to sockets."""
     client = traffic.client
     if client.spared is not None:
-        spared = _owned_by(client.spared, connections)
+        spared = owned_by(client.spared, connections)
         connections = [connection for connection in connections if connection not in spared]
     if traffic.destinations is not None:
         connections = [connection for connection in connections if connection.remote in traffic.destinations]
@@ -140,11 +142,12 @@ def _select_traffic(traffic: Traffic, connections: list[TcpSocket]) -> list[TcpS
         connections = [connection for connection in connections if not _crosses_loopback(connection)]
     if client.owner is None:
         return connections
-    owned = _owned_by(client.owner, connections)
+    owned = owned_by(client.owner, connections)
     return [connection for connection in connections if connection in owned or connection.local in client.listeners]
 
 
-def _owned_by(owner: SocketOwner, connections: Sequence[TcpSocket]) -> set[TcpSocket]:
+def owned_by(owner: SocketOwner, connections: Sequence[TcpSocket]) -> set[TcpSocket]:
+    """Return those of the sockets that were opened in the owner's cgroups, or by its users."""
     cgroup_ids = set()
     for cgroup in owner.cgroups:
         for directory, _, _ in os.walk(cgroup.directory):

@@ -12,6 +12,7 @@ from functools import partial
 from typing import Final
 
 from raftchaos.common.system.threads import run_blocking
+from raftchaos.faults.discovery.sidecars import without_inner_legs
 from raftchaos.faults.machine import procfs
 from raftchaos.faults.netstack import netns, sock_diag
 from raftchaos.faults.netstack.sock_diag import TcpSocket
@@ -94,6 +95,7 @@ class DirectConnections:
 
     def _list_unredirected(self) -> list[TcpSocket]:
         connections = netns.call_in(self.traffic.client.namespace, sock_diag.list_established)
+        connections = without_inner_legs(connections, self.traffic.sidecar_ports)
         redirected_clients = {
             connection.remote
             for connection in connections

@@ -16,7 +16,14 @@ from raftchaos.faults.netstack import tc
 from raftchaos.faults.netstack.netlink import NetlinkMessage
 from raftchaos.faults.netstack.netns import NetNamespace
 from raftchaos.faults.netstack.sock_diag import Connection, Endpoint
-from raftchaos.faults.rules import address_rules, observation_rules, payload_match, redirect_rules, ruleset
+from raftchaos.faults.rules import (
+    address_rules,
+    kubelet_rules,
+    observation_rules,
+    payload_match,
+    redirect_rules,
+    ruleset,
+)
 from raftchaos.faults.rules.exemptions import Exemptions, Scrapes
 from raftchaos.faults.rules.ruleset import PacketAction, PacketMatch, RuleSpec
 from raftchaos.faults.traffic import Cgroup, Client, SocketOwner, Traffic
@@ -49,6 +56,7 @@ def packet_faults() -> Sample:
         servers=_SERVERS,
         dns_names=("example.com",),
         scrapes=Scrapes("/metrics", scrapers=tuple(server.address for server in _SERVERS), closed_ports=(80,)),
+        kubelet_probes=_SERVERS,
         keeps_link=True,
     )
     to_servers = PacketMatch(ports=_PORTS, hosts=_NETWORKS)
@@ -91,7 +99,10 @@ def redirect() -> Sample:
     nat_table = redirect_rules.render_nat_table(TABLE, _PROXY_PORTS, tls_port=443)
     by_address = redirect_rules.render_outbound(f"{TABLE}_address", "trial", _calls_of(_USER), _PROXY_PORTS, None)
     by_name = redirect_rules.render_outbound(f"{TABLE}_name", "trial", _calls_of(None), _PROXY_PORTS, tls_port=443)
-    return Sample(nat_table.script + by_address + by_name, tuple(nat_table.recording_rules), is_owned=True)
+    # A sidecar needs NAT too.
+    behind_sidecar = PacketMatch(exemptions=Exemptions(sidecar_ports=frozenset({15_001})))
+    partition = _render_faults((behind_sidecar, ruleset.drop_action(100))).script
+    return Sample(nat_table.script + by_address + by_name + partition, tuple(nat_table.recording_rules), is_owned=True)
 
 
 def inbound_redirect() -> Sample:
@@ -100,11 +111,12 @@ def inbound_redirect() -> Sample:
 
 
 def observation() -> Sample:
-    """Return the tables that copy the packets of a user, and those of a whole namespace."""
+    """Return the tables that copy the packets of a user, and those of a whole namespace, and tag the kubelet's."""
     scripts = []
     for name, owner in (("user", _USER), ("namespace", None)):
         sockets = observation_rules.WatchedSockets(owner, frozenset(_SERVERS))
         scripts.append(observation_rules.render_rules(f"{TABLE}_{name}", sockets, log_group=1, http2_ports={80}))
+    scripts.append(kubelet_rules.render_tagging(f"{TABLE}_kubelet", _USER, _NETWORKS, _SERVERS))
     return Sample("".join(scripts), is_owned=True)
 
 

@@ -8,8 +8,9 @@ import ipaddress
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
+from raftchaos.faults.netstack import sock_diag
 from raftchaos.faults.netstack.rule_names import KEYWORD_BY_IP_VERSION, NftScriptBuilder, base_chain_spec
-from raftchaos.faults.rules import payload_match
+from raftchaos.faults.rules import kubelet_rules, payload_match
 
 Address = ipaddress.IPv4Address | ipaddress.IPv6Address
 Endpoint = tuple[Address, int]
@@ -59,6 +60,10 @@ class Exemptions:
     dns_names: tuple[str, ...] = ()
     """Names whose lookups are spared."""
     scrapes: Scrapes | None = None
+    kubelet_probes: tuple[sock_diag.Endpoint, ...] | None = None
+    """The kubelet's ends of its open connections, if those and the tagged ones are spared. See `kubelet_rules`."""
+    sidecar_ports: frozenset[int] = frozenset()
+    """The ports of a sidecar. The connections that NAT leads to them are spared, so the fault acts behind it."""
     keeps_link: bool = False
     """Whether to spare what all other spared traffic depends on: neighbor discovery, path MTU discovery and DHCP."""
 
@@ -98,6 +103,10 @@ def _conditions_for_all_hooks(builder: NftScriptBuilder, exemptions: Exemptions)
     for name in exemptions.dns_names:
         (question,) = payload_match.dns_question(name, with_search_domains=True)["udp"]
         conditions += [f"udp dport 53 {question}", f"udp sport 53 {question}"]
+    if exemptions.kubelet_probes is not None:
+        conditions += kubelet_rules.track_probes(builder, exemptions.kubelet_probes)
+    for port in sorted(exemptions.sidecar_ports):
+        conditions.append(f"meta l4proto tcp ct status dnat ct reply proto-src {port}")
     if exemptions.scrapes is not None:
         conditions += _track_scrapes(builder, exemptions.scrapes)
         conditions += _handshake_conditions(exemptions.scrapes)

@@ -56,7 +56,8 @@ def render_outbound(table: str, name: str, traffic: Traffic, ports: Mapping[int,
         # Only SYN packets match. If connection tracking was off until now, older connections would look new.
         is_new = f"{_IS_UNMARKED} tcp flags & (syn | ack) == syn"
         conditions = [f"{is_new} {condition}" for condition in outgoing_conditions(builder, traffic)]
-        priority = _PRIORITY_BEFORE_NAT
+        # Only the first translation applies, so a later chain gets the sidecar's own calls, and those that bypass it.
+        priority = _PRIORITY_BEFORE_NAT if traffic.sidecar is None else NAT_PRIORITY
     else:
         is_call = rule_parts.new_connections() + rule_parts.to_port(tls_port)
         conditions = [f"{is_call.text} {_IS_UNMARKED}"]

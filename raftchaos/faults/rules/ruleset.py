@@ -12,7 +12,7 @@ A peer has one table of the inet family per network namespace. Each injection ha
 Every `nft` command on the machine reads all of these objects, so an injection creates as few of them as possible.
 
 The rules see the same addresses as a local process, because the output chain runs before destination NAT and the input
-chain runs after source NAT.
+chain runs after source NAT. With a sidecar, the output chain runs after NAT, which shows whether a call leads to it.
 """
 
 import hashlib
@@ -351,10 +351,11 @@ def _add_outgoing_chains(
     # A redirected call crosses loopback on its way to the proxy. After NAT, only the proxy's own call still matches,
     # so the call is delayed once.
     is_loopback_delay = bool(action.delay_classes) and packet_match.interface == "lo"
+    follows_nat = is_loopback_delay or bool(packet_match.exemptions.sidecar_ports)
     builder.add_chain(
         "output",
         spared.output + _fault_rules(builder, packet_match, OUTGOING, output_statement),
-        base_chain_spec(chain_type, "output", LATE_PRIORITY if is_loopback_delay else EARLY_PRIORITY),
+        base_chain_spec(chain_type, "output", LATE_PRIORITY if follows_nat else EARLY_PRIORITY),
     )
     if not packet_match.includes_forwarded:
         return

@@ -21,6 +21,7 @@ from raftchaos.common import limits
 from raftchaos.common.errors import NotFound, Refused
 from raftchaos.common.subprocesses.sandbox import SANDBOX_UID
 from raftchaos.faults.discovery.naming import parse_cgroups
+from raftchaos.faults.discovery.sidecars import find_sidecar
 from raftchaos.faults.machine.cgroups import unified_mount_point
 from raftchaos.faults.machine.containers import read_cgroup_file
 from raftchaos.faults.machine.procfs import oldest_pid, with_descendants
@@ -69,7 +70,7 @@ class ServiceResolver:
         inventory = self.read_local()
         clients = _find_clients(selection, pods, inventory)
         if selection.called is None:
-            return [Traffic(client, None) for client in clients]
+            return [_select_traffic(client, None) for client in clients]
         # An address must remain usable while other nodes do not answer.
         others = OtherNodes()
         if selection.called_address is None:
@@ -83,7 +84,7 @@ class ServiceResolver:
             if selection.instance is not None:
                 endpoints = _instance_endpoints(selection, client, endpoints, [inventory, *others.inventories])
             reconnected = self._find_reconnected(selection, client, inventory) - endpoints
-            selected.append(Traffic(client, endpoints, reconnected))
+            selected.append(_select_traffic(client, endpoints, reconnected))
         return selected
 
     def _find_reconnected(self, selection: Selection, client: Client, local: NodeInventory) -> frozenset[Endpoint]:
@@ -158,6 +159,14 @@ class ServiceResolver:
         current, vacated = destinations.dependency_endpoints(name, namespace.inode, inventories, previous)
         absence = None if current else destinations.unreachable_dependency(name, inventories, others)
         return FoundDestinations(current | vacated, absence)
+
+
+def _select_traffic(
+    client: Client, endpoints: frozenset[Endpoint] | None, reconnected: frozenset[Endpoint] = frozenset()
+) -> Traffic:
+    """Select the traffic behind a sidecar, unless that also serves neighbors, whose calls would be affected too."""
+    sidecar = find_sidecar(client.namespace, endpoints) if client.owner is None else None
+    return Traffic(client, endpoints, reconnected, sidecar)
 
 
 def _instance_endpoints(

@@ -12,7 +12,7 @@ KUBELET_USER_AGENT: Final = "kube-probe/"
 GRPC_HEALTH_PATH: Final = "/grpc.health.v1.Health/Check"
 
 KUBELET_PROBES_SAFEGUARD: Final = "kubeletProbes"
-"""The name of the safeguard that exempts the kubelet's requests from proxy faults."""
+"""The name of the safeguard that exempts the kubelet's requests from proxy faults and packet faults."""
 
 
 class KubeletProbe(Record, frozen=True, array_like=True):

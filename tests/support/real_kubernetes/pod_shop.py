@@ -7,12 +7,14 @@ import http.client
 import json
 import os
 import signal
+import socket
 import subprocess
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, Final
 
 from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
+from raftchaos.common.system.users import User, create_tcp_socket_as
 from raftchaos.faults.netstack import netns
 from raftchaos.faults.results.early_end_reasons import NOT_ACTIVE_IN_TIME
 from tests.support.processes.cluster_driver import ApiError, wait_until
@@ -23,6 +25,8 @@ from tests.support.real_kubernetes.pod_cluster import PodCluster, container_pid
 NAMESPACE: Final = "shop"
 _PEER_ADDRESS: Final = "127.0.0.1:7480"
 _CGROUP_V1_FILES: Final = {"cpu.stat": "cpu/cpu.stat", "memory.current": "memory/memory.usage_in_bytes"}
+_CLIENT_USER: Final = User(4002, 4002)
+"""Without cgroup v2, a packet fault takes root's connections from the node for the kubelet's probes."""
 _FINAL_STATUSES: Final = ("completed", "failed", "aborted", "cancelled", "halted", "revertFailed")
 
 
@@ -124,7 +128,7 @@ class PodShop:
     def connected(self, pod: Json) -> http.client.HTTPConnection:
         """Return an open connection from the node to a pod."""
         connection = http.client.HTTPConnection(pod["status"]["podIP"], 8080, timeout=5)
-        netns.call_in(self._network, connection.connect)
+        netns.call_in(self._network, lambda: _connect_as_client(connection))
         return connection
 
     def wait_served(self, app: str, count: int) -> None:
@@ -232,9 +236,17 @@ def pod_experiment(steps: Sequence[Json], **spec: Any) -> Json:
     return {**kind, "metadata": metadata, "spec": {"steps": list(steps), **spec}}
 
 
+def _connect_as_client(connection: http.client.HTTPConnection) -> None:
+    family = socket.AF_INET6 if ":" in connection.host else socket.AF_INET
+    connection.sock = create_tcp_socket_as(_CLIENT_USER, family)
+    connection.sock.settimeout(connection.timeout)
+    connection.sock.connect((connection.host, connection.port))
+
+
 def _get_index_page(address: str, port: int) -> tuple[int, str]:
     connection = http.client.HTTPConnection(address, port, timeout=2)
     with contextlib.closing(connection):
+        _connect_as_client(connection)
         connection.request("GET", "/index.html")
         # The response can take over the socket, and must then be closed even if reading it fails.
         with connection.getresponse() as answer:
