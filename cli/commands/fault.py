@@ -157,8 +157,8 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
     "consents",
     multiple=True,
     metavar="NAME",
-    help="A side effect that is accepted: closeDatabaseConnections, disableTls, restartDependency or restartService; "
-    "repeatable.",
+    help="A side effect that is accepted: closeDatabaseConnections, disableTls, restartDependency, restartService or "
+    "replacePods; repeatable.",
 )
 @click.option(
     "--http",

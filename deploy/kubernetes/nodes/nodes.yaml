@@ -33,9 +33,13 @@ rules:
   - apiGroups: [apps]
     resources: [deployments/scale, replicasets/scale, statefulsets/scale]
     verbs: [get, patch]
+  # pod_rollout: read a workload's strategy, and mark its ReplicaSet or its pods as outdated.
+  - {apiGroups: [apps], resources: [deployments, statefulsets, daemonsets], verbs: [get]}
+  - {apiGroups: [apps], resources: [replicasets], verbs: [patch]}
+  - {apiGroups: [argoproj.io], resources: [rollouts], verbs: [get, patch]}
   # node_cordon and node_drain mark the node as unschedulable. A peer also checks whether it is on the control plane.
   - {apiGroups: [""], resources: [nodes], verbs: [get, patch]}
-  # node_drain asks pods to go, as far as their disruption budgets allow.
+  # node_drain and pod_evict ask pods to go, as far as their disruption budgets allow.
   - {apiGroups: [""], resources: [pods/eviction], verbs: [create]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
