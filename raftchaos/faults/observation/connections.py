@@ -12,6 +12,7 @@ from typing import Final, NamedTuple
 
 from raftchaos.common.network import socket_table
 from raftchaos.common.system import syscalls
+from raftchaos.faults.discovery.sidecars import without_inner_legs
 from raftchaos.faults.netstack import netns, sock_diag
 from raftchaos.faults.netstack.netns import NetNamespace
 from raftchaos.faults.netstack.sock_diag import Endpoint, TcpSocket
@@ -45,6 +46,7 @@ class KnownPorts(NamedTuple):
 
     listeners: frozenset[Endpoint]
     settings: ReportRequest
+    sidecar_ports: frozenset[int] = frozenset()
 
     def is_dependency(self, endpoint: Endpoint) -> bool:
         """Return whether the counting process, too, takes this endpoint for the dependency."""
@@ -76,6 +78,7 @@ class ConnectionTracker:
         now = time.monotonic()
         sockets, listing_seconds = netns.call_in(self._namespace, _list_and_measure)
         cpu_before = time.thread_time()
+        sockets = without_inner_legs(sockets, ports.sidecar_ports)
         previous = self._connections
         new_calls = [sock for sock in sockets if sock.handle not in previous and sock.local not in ports.listeners]
         owners = socket_table.find_owners([sock.inode for sock in new_calls], pids)

@@ -14,6 +14,7 @@ from msgspec import structs
 from raftchaos.common.errors import NotFound, RaftchaosError, Refused
 from raftchaos.common.schema.fault_type import Parameters
 from raftchaos.faults.base import NodeContext
+from raftchaos.faults.discovery.sidecars import find_sidecar
 from raftchaos.faults.kubernetes.authorization import authorize_fault
 from raftchaos.faults.kubernetes.blast_radius import TargetBlastRadius, find_blast_radius
 from raftchaos.faults.machine.procfs import read_process
@@ -31,6 +32,7 @@ from raftchaos.faults.traffic import Client, Selection, SocketOwner
 
 MAX_INSTANCES: Final = 16
 """The most instances that one probe watches on a node. Each has a process of its own."""
+_MAX_INTERCEPTED_ADDRESSES: Final = 1_000
 _PAUSE_PROGRAM: Final = "pause"
 """The program that holds the namespaces of a pod, and outlives the service's own processes."""
 
@@ -140,7 +142,7 @@ class InstanceFinder:
         return instances
 
     def find_dependency(self, observation: Observation) -> dict[str, Instance]:
-        """Return the instances of the last lookup with the current addresses of their dependency.
+        """Return the instances of the last lookup with the current addresses of their dependency, and their sidecars.
 
         This may wait for other nodes and for DNS. Raises `RaftchaosError` if the dependency has never had an address.
         """
@@ -157,8 +159,8 @@ class InstanceFinder:
             except RaftchaosError:
                 if not instance.dependency and observation.watcher is None:
                     raise
-        self._instances = instances
-        return instances
+        self._instances = {label: _with_sidecar(instance) for label, instance in instances.items()}
+        return self._instances
 
     def _select(self, observation: Observation, inventory: NodeInventory) -> list[LocalService]:
         """Return the running instances, except the pods that were already running beside those that get the fault."""
@@ -223,11 +225,24 @@ class InstanceFinder:
         earlier_instances = [previous] if previous else self._instances.values()
         return Instance(
             namespace=previous.namespace if previous else client.namespace,
-            sockets=WatchedSockets(client.owner, listeners),
+            sockets=WatchedSockets(client.owner, listeners, previous.sockets.sidecar if previous else None),
             pids=client.pids or frozenset(),
             dependency=frozenset().union(*(instance.dependency for instance in earlier_instances)),
             pod=_identify_pod(service),
         )
+
+
+def _with_sidecar(instance: Instance) -> Instance:
+    """Add the sidecar that a fault would act behind. The addresses that it has relayed are kept, so the rules stay."""
+    if instance.namespace is None or instance.sockets.owner is not None:
+        return instance
+    sidecar = find_sidecar(instance.namespace, instance.dependency)
+    if sidecar is None:
+        return instance
+    known = instance.sockets.sidecar
+    if known is not None and len(known.intercepted) < _MAX_INTERCEPTED_ADDRESSES:
+        sidecar = replace(sidecar, intercepted=sidecar.intercepted | known.intercepted)
+    return replace(instance, sockets=replace(instance.sockets, sidecar=sidecar))
 
 
 def _identify_pod(service: LocalService) -> PodIdentity | None:

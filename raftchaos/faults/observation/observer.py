@@ -87,7 +87,9 @@ class InstanceObserver:
             try:
                 traffic = self._capture.report(_report_request(instance))
                 if self._capture.namespace == instance.namespace:
-                    ports = KnownPorts(instance.sockets.listeners, _report_request(instance))
+                    sidecar = instance.sockets.sidecar
+                    sidecar_ports = frozenset() if sidecar is None else sidecar.ports
+                    ports = KnownPorts(instance.sockets.listeners, _report_request(instance), sidecar_ports)
                     open_links = self._connections.report(self._processes.pids, ports)
                 else:
                     self.close()  # Only now, so that the last answers of a container are not lost.

@@ -26,7 +26,7 @@ from raftchaos.faults.rules import (
 )
 from raftchaos.faults.rules.exemptions import Exemptions, Scrapes
 from raftchaos.faults.rules.ruleset import PacketAction, PacketMatch, RuleSpec
-from raftchaos.faults.traffic import Cgroup, Client, SocketOwner, Traffic
+from raftchaos.faults.traffic import Cgroup, Client, Sidecar, SocketOwner, Traffic
 
 TABLE: Final = f"{ruleset.TABLE_PREFIX}trial"
 _TIMEOUT_SECONDS: Final = 60.0
@@ -113,8 +113,9 @@ def inbound_redirect() -> Sample:
 def observation() -> Sample:
     """Return the tables that copy the packets of a user, and those of a whole namespace, and tag the kubelet's."""
     scripts = []
+    sidecar = Sidecar(ports=frozenset({15_001}), uids=(1337,), intercepted=frozenset(_SERVERS))
     for name, owner in (("user", _USER), ("namespace", None)):
-        sockets = observation_rules.WatchedSockets(owner, frozenset(_SERVERS))
+        sockets = observation_rules.WatchedSockets(owner, frozenset(_SERVERS), None if owner else sidecar)
         scripts.append(observation_rules.render_rules(f"{TABLE}_{name}", sockets, log_group=1, http2_ports={80}))
     scripts.append(kubelet_rules.render_tagging(f"{TABLE}_kubelet", _USER, _NETWORKS, _SERVERS))
     return Sample("".join(scripts), is_owned=True)

@@ -13,7 +13,7 @@ from raftchaos.faults.netstack import stray_syn
 from raftchaos.faults.netstack.rule_names import NftScriptBuilder, base_chain_spec
 from raftchaos.faults.netstack.sock_diag import Endpoint
 from raftchaos.faults.rules import selection_rules
-from raftchaos.faults.traffic import SocketOwner
+from raftchaos.faults.traffic import Sidecar, SocketOwner
 
 _FIRST_PRIORITY: Final = -1_000
 _LAST_PRIORITY: Final = 1_000
@@ -39,6 +39,8 @@ class WatchedSockets:
     owner: SocketOwner | None
     """The owner of the sockets, which is empty while the instance has stopped. None means the whole namespace."""
     listeners: frozenset[Endpoint]
+    sidecar: Sidecar | None = None
+    """The sidecar of the whole namespace. Of the calls that it relays, only its own leg is copied."""
 
 
 def render_rules(table: str, sockets: WatchedSockets, log_group: int, http2_ports: Set[int]) -> str:
@@ -73,6 +75,11 @@ def render_rules(table: str, sockets: WatchedSockets, log_group: int, http2_port
         connections = selection_rules.connection_set(builder, version)
         connection = f"{connections} {{ {source} . {destination} }}"
         outgoing.append(f"{_IS_FIRST_SEGMENT} delete {connection}")
+        if sockets.sidecar is not None:
+            intercepted = selection_rules.endpoint_sets(builder, "intercepted", sockets.sidecar.intercepted)[version]
+            of_sidecar = selection_rules.own_socket_conditions(builder, SocketOwner(uids=sockets.sidecar.uids))
+            outgoing += [f"{destination} {intercepted} {is_own} update {connection}" for is_own in of_sidecar]
+            outgoing.append(f"{destination} {intercepted} {source} . {destination} != {connections} accept")
         own_conditions = _own_packet_conditions(builder, sockets.owner)
         outgoing += [f"meta mark != {PROXY_SOCKET_MARK} {is_own} update {connection}" for is_own in own_conditions]
         outgoing.append(f"{source} . {destination} {connections} goto {called}")
