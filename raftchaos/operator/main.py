@@ -4,12 +4,13 @@ import asyncio
 import logging
 import signal
 import socket
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from raftchaos.client.api_client import Client
+from raftchaos.common.errors import Busy
 from raftchaos.common.network.kubernetes import SERVICE_ACCOUNT, in_cluster_url
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.operator.admission import AdmissionWebhook
@@ -105,7 +106,8 @@ async def _run_components(
         authorizer = ExperimentAuthorizer(server, settings.policy.protected_namespaces, lambda: registrar.key)
         admission = AdmissionWebhook(server, settings.policy, authorizer, clock)
         # The first validation takes seconds. Warm up with an empty spec, so that no user has to wait that long.
-        await check_policy("", settings.policy, settings.policy.apply_limits({}), "", "")
+        with suppress(Busy):
+            await check_policy("", settings.policy, settings.policy.apply_limits({}), "", "")
         http_server = serve_https(settings.listen, registrar, admission, metrics, informer.has_synced)
         await exit_stack.enter_async_context(http_server)
         coroutines.append(registrar.run())
