@@ -43,6 +43,7 @@ class SuiteCalls(ClientBase):
         impersonation: Impersonation | None = None,
         may_replace: bool = False,
         replaced_digest: str | None = None,
+        former_name: str | None = None,
     ) -> SuiteView:
         """Save a suite. If it names a service that the cluster has never seen, the nodes watch for a few seconds first.
 
@@ -51,8 +52,9 @@ class SuiteCalls(ClientBase):
             impersonation: The user on whose behalf the caller saves the suite.
             may_replace: Whether it replaces a different suite of the same name, instead of raising Conflict.
             replaced_digest: The digest from `suite_document`. The suite replaces only that one, or raises Conflict.
+            former_name: An earlier name of a Kubernetes resource's suite, whose schedule and runs it takes over.
         """
-        body = SaveSuiteBody(document, impersonation, may_replace, replaced_digest)
+        body = SaveSuiteBody(document, impersonation, may_replace, replaced_digest, former_name)
         return await self._post_watching("/suites", SuiteView, body, DEFAULT_WATCH_SECONDS)
 
     async def suites(self) -> tuple[SuiteView, ...]:
@@ -67,9 +69,16 @@ class SuiteCalls(ClientBase):
         """Return a saved suite as a ChaosSuite that can be edited, with the digest that `save_suite` takes."""
         return await self._get(f"/suites/{path_segment(name)}/document", SuiteDocument, strong=strong, fresh=True)
 
-    async def suite_matrix(self, name: str, *, strong: bool = False) -> SuiteRunView | None:
-        """Return the latest result of each cell that a saved suite has now, or None if it has not run."""
-        return (await self._get_planned(f"/suites/{path_segment(name)}/matrix", SuiteMatrix, strong=strong)).matrix
+    async def suite_matrix(
+        self, name: str, *, strong: bool = False, before_first_run: bool = False
+    ) -> SuiteRunView | None:
+        """Return the latest result of each cell that a saved suite has now, or None if it has not run.
+
+        With `before_first_run`, such a suite has a matrix too, with the results that other runs have got for its cells.
+        """
+        query = {"beforeFirstRun": "true"} if before_first_run else {}
+        path = f"/suites/{path_segment(name)}/matrix"
+        return (await self._get_planned(path, SuiteMatrix, query, strong=strong)).matrix
 
     async def suite_report(self, name: str, form: str = "html") -> str:
         """Return the report of that standing matrix, in one of the formats of `suite_run_report`."""

@@ -1,7 +1,8 @@
 """Handlers that plan suites from what discovery has seen, and the validation that saving and running share."""
 
+import json
 from collections.abc import Mapping, Sequence
-from typing import Any
+from typing import Any, Final
 
 from aiohttp import web
 from msgspec.structs import asdict, replace
@@ -33,6 +34,8 @@ from raftchaos.suites.planning.suite_document import DEFAULT_SUITE_NAME
 from raftchaos.suites.planning.suite_file import add_items
 from raftchaos.suites.planning.user_requests import calls_loopback
 from raftchaos.suites.report.plan_view import check_runnable, plan_view
+
+_MAX_SUGGESTED_SERVICES: Final = 10
 
 
 async def plan_saved_suite(context: Context, request: web.Request) -> web.StreamResponse:
@@ -130,7 +133,10 @@ def complete_suite(state: ClusterState, submitted: SubmittedSuite, impersonation
     if impersonation is None:
         return saved
     experiments = tuple(replace(experiment, impersonation=impersonation) for experiment in saved.suite.experiments)
-    return replace(saved, suite=replace(saved.suite, experiments=experiments, impersonation=impersonation))
+    plan = saved.suite.plan
+    if impersonation.confinement is not None and "" not in impersonation.confinement.namespaces:
+        plan = replace(plan, watched_namespaces=impersonation.confinement.namespaces)
+    return replace(saved, suite=replace(saved.suite, experiments=experiments, plan=plan, impersonation=impersonation))
 
 
 async def check_plan(context: Context, suite: ResolvedSuite) -> None:
@@ -143,11 +149,21 @@ async def check_plan(context: Context, suite: ResolvedSuite) -> None:
     _check_nodes_of_checks(context.services.state, suite)
     system = await compute_view(_system_of, context.services.state, suite)
     listed = [system.full_name(settings.name) for settings in suite.plan.services or ()]
-    if any(name not in system.services for name in listed) or not all(map(system.knows, suite.plan.never)):
+    is_empty = not (listed or suite.experiments)
+    if is_empty or any(name not in system.services for name in listed) or not all(map(system.knows, suite.plan.never)):
         await watch_and_remember(context, DEFAULT_WATCH_SECONDS)
     cells = await _current_cells(context, suite)
+    if not cells and (hint := await compute_view(_hint_at_untested, context.services.state, suite, context.now_ms())):
+        raise UsageError(f"the suite {suite.name} has no cell", hint=hint)
     check_runnable(suite, cells)
     await _check_objectives(context, suite, cells)
+
+
+def _hint_at_untested(state: ClusterState, suite: ResolvedSuite, now_ms: int) -> str | None:
+    """Return the `services` that would give a suite cells. A resource's author may have no other way to see them."""
+    additions = find_additions(suite, SeenSystem(state.seen_services), now_ms, _saved_suites(state))
+    services = {name: {"dependencies": additions[name]} for name in list(additions)[:_MAX_SUGGESTED_SERVICES]}
+    return f"list what runs in its `services`: {json.dumps(services)}" if services else None
 
 
 def _system_of(state: ClusterState, suite: ResolvedSuite) -> SeenSystem:

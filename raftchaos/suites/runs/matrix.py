@@ -11,7 +11,7 @@ from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import SuiteEntry, SuiteRun
 from raftchaos.common.verdict import EXIT_CODES, Verdict
 from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, CellStatus, MatrixCell
-from raftchaos.experiments.suite_plan import DEFAULT_MAX_RESULT_AGE_DAYS
+from raftchaos.experiments.suite_plan import DEFAULT_MAX_RESULT_AGE_DAYS, SuitePlan
 from raftchaos.experiments.suites import SuiteCounts
 from raftchaos.suites.judging.history import past_result, position_of
 from raftchaos.suites.judging.judged_cell import cell_of_entry
@@ -45,7 +45,9 @@ def run_cells(state: ClusterState, run: SuiteRun, now_ms: int, *, is_current: bo
         stored = None if has_own_results_only or is_gone else stored_cell(state, entry)
         cell = None if is_gone and not outlasts_its_service(entry) else _own_cell(entry, position)
         if stored is not None and _shows_standing_result(cell, stored, is_current=is_current):
-            cell = _carried_over_cell(state, entry, stored) or cell
+            carried_over = _carried_over_cell(state, entry, stored)
+            if carried_over is not None and not _names_foreign_caller(carried_over, plan):
+                cell = carried_over
         if cell is None:
             cell = MatrixCell(position=position, experiment=entry.experiment, outcome=CellOutcome.NOT_TESTED)
         elif cell.is_carried_over and not is_current and _is_after_end(run, cell, now_ms):
@@ -66,6 +68,14 @@ def run_cells(state: ClusterState, run: SuiteRun, now_ms: int, *, is_current: bo
             )
         )
     return cells
+
+
+def _names_foreign_caller(cell: MatrixCell, plan: SuitePlan | None) -> bool:
+    """Return whether a user with more rights has got a result from a caller that the suite may not watch."""
+    if plan is None or plan.watched_namespaces is None:
+        return False
+    callers = filter(None, (cell.blamed_caller, cell.counted_at))
+    return any(caller.partition("/")[0] not in plan.watched_namespaces for caller in callers)
 
 
 def _is_after_end(run: SuiteRun, cell: MatrixCell, now_ms: int) -> bool:

@@ -6,7 +6,7 @@ from raftchaos.cluster.state.seen_services import SeenLink
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.suites.planning.suite_cells import resolve_cell, suite_cells
 from raftchaos.suites.planning.watched_callers import MAX_CALLERS
-from tests.support.service_maps import seen_service
+from tests.support.service_maps import map_of_links, seen_service, seen_system
 from tests.support.suite_specs import listing, suite_with
 
 
@@ -45,3 +45,17 @@ def test_only_the_nearest_of_many_callers_are_watched() -> None:
     links = [f"shop{number} pool" for number in range(30)]
     assert {dependency for _, _, dependency in watchers("pool-db-down", "front shop1", *links)} == {"pool"}
     assert len(watchers("pool-db-down", *links)) == MAX_CALLERS
+
+
+def test_the_suite_of_a_kubernetes_user_watches_only_the_callers_in_its_namespaces() -> None:
+    links = ["shop/web shop/db", "shop/front shop/web", "shop/mail bank/api0", "host shop/web"]
+    links += [f"bank/api{number} shop/web" for number in range(MAX_CALLERS)]
+    seen = {
+        name: replace(service, kind=ServiceKind.WORKLOAD if "/" in name else ServiceKind.UNIT)
+        for name, service in seen_system(map_of_links(*links)).services.items()
+    }
+    suite = suite_with(services=listing("shop/web shop/db"))
+    suite = replace(suite, plan=replace(suite.plan, watched_namespaces=("shop",)))
+    for cell in suite_cells(suite, seen, {}):
+        probes = resolve_cell(suite, cell).steady_state
+        assert [probe.watched_service for probe in probes if probe.watch_role == "caller"] == ["shop/front"]
