@@ -89,6 +89,7 @@ _PRINTER_COLUMNS: Final = {
 """The type, JSONPath and priority of each column of `kubectl get`. Priority 1 appears only with `-o wide`."""
 _SUITE_PRINTER_COLUMNS: Final = {
     "Phase": ("string", ".status.phase", 0),
+    "Progress": ("string", ".status.progress", 0),
     "Next": ("string", ".status.nextRunTime", 0),  # The type `date` shows an age, which a future time does not have.
     "Last": ("date", ".status.lastRun.endTime", 0),
     "Passed": ("integer", ".status.cells.passed", 0),
@@ -97,8 +98,7 @@ _SUITE_PRINTER_COLUMNS: Final = {
     "Not run": ("integer", ".status.cells.notRun", 0),
     "Outdated": ("integer", ".status.cells.outdated", 0),
     "Untested": ("integer", ".status.cells.untested", 0),
-    "Suite": ("string", ".status.suite", 1),
-    "Why": ("string", ".status.message", 1),
+    "Message": ("string", ".status.message", 0),
 }
 
 

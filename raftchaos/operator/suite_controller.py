@@ -13,8 +13,11 @@ from typing import Final
 from msgspec import convert, to_builtins
 from msgspec.structs import replace
 
+from raftchaos._version import VERSION
 from raftchaos.client.api_client import Client
 from raftchaos.client.messages.suites import SuiteView
+from raftchaos.cluster.state.registry import NodeStatus
+from raftchaos.cluster.state_machine.version_gate import parse_version
 from raftchaos.common import limits
 from raftchaos.common.errors import (
     ApiServerFailed,
@@ -27,6 +30,7 @@ from raftchaos.common.errors import (
 )
 from raftchaos.common.network.kubernetes import Json
 from raftchaos.common.system.clock import Clock
+from raftchaos.common.text import join_names
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
 from raftchaos.operator.controller import describe_outage, emit_event
@@ -59,7 +63,12 @@ class SuiteResource(CustomResource):
 
     @property
     def suite_name(self) -> str:
-        """The name of the suite in the cluster. It ends with the UID, so that no author can choose another suite's."""
+        """The name of the suite in the cluster, NAMESPACE/NAME. No file can give a suite such a name."""
+        return self.display_name
+
+    @property
+    def former_suite_name(self) -> str:
+        """The name under which 0.5.0 has stored the suite and its runs. Saving the suite takes them over."""
         prefix_length = limits.MAX_NAME_LENGTH - len(self.uid) - 1
         return f"{self.metadata['name'][:prefix_length].rstrip('.-')}-{self.uid}"
 
@@ -72,6 +81,11 @@ class SuiteResource(CustomResource):
     def is_spec_observed(self) -> bool:
         """Whether the status is about the current spec."""
         return bool(self.status.observed_generation == self.metadata["generation"])
+
+    @property
+    def is_saved(self) -> bool:
+        """Whether the cluster has accepted the current spec under the suite's present name."""
+        return self.is_spec_observed and self.status.suite == self.suite_name
 
     @property
     def spec_suspends(self) -> bool:
@@ -144,16 +158,23 @@ class SuiteController:
             self._metrics.record_reconciliation(self._clock.boot() - started_at)
 
     async def _check_cluster(self, resource: SuiteResource) -> bool:
-        """Return whether the cluster has a quorum, and say so in the status if not. Later reads see all its writes."""
+        """Return whether the cluster can be used, and say so in the status if not. Later reads see all its writes."""
         try:
             await self._client.status(strong=True, other_nodes=False)
+            # A voter of an earlier release may refuse a valid suite, and a refusal is final.
+            obstacle = None if resource.is_saved or resource.is_deleted else await self._awaited_upgrade()
         except RaftchaosError as error:
             self._metrics.record_error(error.spec.code)
-            await self._write_status(
-                resource, replace(resource.status, phase="Waiting", message=describe_outage(error))
-            )
-            return False
-        return True
+            obstacle = describe_outage(error)
+        if obstacle is not None:
+            await self._write_status(resource, replace(resource.status, phase="Waiting", message=obstacle))
+        return obstacle is None
+
+    async def _awaited_upgrade(self) -> str | None:
+        """Return a message if a live voter has an earlier release than the operator, as during `helm upgrade`."""
+        voters = (node for node in await self._client.nodes() if node.voter and node.status is not NodeStatus.FAILED)
+        names = [node.name for node in voters if parse_version(node.version) < parse_version(VERSION)]
+        return f"waiting for the upgrade of {join_names(names)} to {VERSION}" if names else None
 
     async def _sync(self, resource: SuiteResource) -> None:
         """Save or remove the suite, and mirror it. The finalizer comes first, so the suite cannot outlive it."""
@@ -177,7 +198,8 @@ class SuiteController:
             )
         else:
             suite = await self._take_ownership(suite)
-            status = status_of_saved(suite, generation, spec_suspends=resource.spec_suspends)
+            matrix = await self._client.suite_matrix(suite.name, before_first_run=True)
+            status = status_of_saved(suite, matrix, generation, spec_suspends=resource.spec_suspends)
         await self._write_status(resource, status)
 
     async def _current_suite(self, resource: SuiteResource) -> SuiteView | None:
@@ -186,17 +208,20 @@ class SuiteController:
         Raises:
             Refused: The user who applied the resource has lost a required right.
         """
-        if not resource.is_spec_observed or resource.status.suite != resource.suite_name:
+        if not resource.is_saved:
             return None
         await self._authorizer.reauthorize(resource.manifest)
-        suite = await self._find_suite(resource)
+        suite = await self._find_suite(resource.suite_name)
         return None if suite is None or suite.missing_secrets else suite
 
-    async def _find_suite(self, resource: SuiteResource) -> SuiteView | None:
+    async def _find_suite(self, name: str) -> SuiteView | None:
         try:
-            return await self._client.suite(resource.suite_name)
+            return await self._client.suite(name)
         except NotFound:
             return None
+
+    async def _has_suite(self, resource: SuiteResource) -> bool:
+        return bool(await self._find_suite(resource.suite_name) or await self._find_suite(resource.former_suite_name))
 
     async def _save(self, resource: SuiteResource) -> SuiteView:
         """Save the suite. That ends no suspension, so resume the suite if an earlier spec has suspended it."""
@@ -208,9 +233,11 @@ class SuiteController:
             impersonation = replace(impersonation, confinement=self._policy.confinement(analysis.namespaces))
         document["metadata"]["name"] = resource.suite_name
         suspended_by = resource.status.suspended_by
-        if suspended_by == "Cluster" and await self._find_suite(resource) is None:
+        if suspended_by == "Cluster" and not await self._has_suite(resource):
             document["spec"] = _with_suspension(document["spec"])
-        suite = await self._client.save_suite(document, impersonation=impersonation, may_replace=True)
+        suite = await self._client.save_suite(
+            document, impersonation=impersonation, may_replace=True, former_name=resource.former_suite_name
+        )
         if suite.schedule is not None and suspended_by == "Spec" and not resource.spec_suspends:
             return await self._client.resume_suite(suite.name)
         return suite
@@ -230,27 +257,34 @@ class SuiteController:
 
     async def _withdraw(self, resource: SuiteResource, reason: str) -> bool:
         """Remove the suite, so that no run can start, and then cancel its runs. Return whether all have finished."""
-        with suppress(NotFound):
-            await self._client.remove_suite(resource.suite_name)
-        unfinished_runs = [run for run in await self._client.suite_runs(resource.suite_name) if run.ended_ms is None]
+        await remove_suite(self._client, resource)
+        runs = [
+            *await self._client.suite_runs(resource.suite_name),
+            *await self._client.suite_runs(resource.former_suite_name),
+        ]
+        unfinished_runs = [run for run in runs if run.ended_ms is None]
         for run in unfinished_runs:
             await self._client.cancel_suite_run(run.id, reason=reason)
         return not unfinished_runs
 
     async def _write_status(self, resource: SuiteResource, status: SuiteStatus) -> None:
-        """Write a status that has changed, and emit an event for a new phase and for a run that has finished."""
+        """Write a status that has changed, and emit an event for a new phase and for each step of a run."""
         old_status = resource.status
         if status == old_status:
             return
         await self._patch(resource, {"status": to_builtins(status)}, status=True)
-        if status.phase is not None and status.phase != old_status.phase:
-            message = status.message or f"suite {status.suite}"
-            await self._emit_event(resource, status.phase, message, warning=status.phase == "Refused")
+        if (phase := _phase_at_rest(status)) is not None and phase != _phase_at_rest(old_status):
+            message = None if phase == "Saved" else status.message
+            await self._emit_event(resource, phase, message or f"suite {status.suite}", warning=phase == "Refused")
         reported_id = old_status.last_run and old_status.last_run.id
         if (run := status.last_run) is not None and run.id != reported_id:
             result = f"{run.passed} of {run.applicable} cells pass" if run.tested else "no cell was tested"
             message = f"run {run.id}: {result}, exit code {run.exit_code}"
             await self._emit_event(resource, "RunFinished", message, warning=run.exit_code != 0)
+        if status.current_run not in (None, old_status.current_run):
+            await self._emit_event(resource, "RunStarted", f"run {status.current_run}", warning=False)
+        if status.skipped_run is not None and status.skipped_run != old_status.skipped_run:
+            await self._emit_event(resource, "RunSkipped", status.skipped_run.reason, warning=True)
 
     async def _emit_event(self, resource: SuiteResource, reason: str, message: str, *, warning: bool) -> None:
         await emit_event(self._server, resource, reason, message, warning=warning, now=self._clock.wall())
@@ -259,6 +293,17 @@ class SuiteController:
         updated_resource = SuiteResource(await self._server.patch_resource(resource.manifest, patch, status=status))
         self._informer.update(updated_resource)
         return updated_resource
+
+
+async def remove_suite(client: Client, resource: SuiteResource) -> None:
+    """Remove the suite of a resource from the cluster, if that has it. Its runs continue."""
+    for name in (resource.suite_name, resource.former_suite_name):
+        with suppress(NotFound):
+            await client.remove_suite(name)
+
+
+def _phase_at_rest(status: SuiteStatus) -> str | None:
+    return "Saved" if status.phase == "Running" else status.phase
 
 
 def _with_suspension(spec: Json) -> Json:

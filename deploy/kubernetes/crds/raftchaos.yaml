@@ -1263,7 +1263,8 @@ spec:
                       a transaction; disableTls: makes a database''s clients connect without TLS, so that their statements
                       can be read; restartDependency: restarts the dependency that a step names, which affects all of its
                       clients and may lose data; restartService: restarts the service that a step names, or the service of
-                      the experiment''s cell if it stays broken, which interrupts its clients and its work.'
+                      the experiment''s cell if it stays broken, which interrupts its clients and its work; replacePods: evicts
+                      or rolls out the pods of the workload that a step names.'
                     type: array
                     x-kubernetes-list-type: set
                     items:
@@ -1273,6 +1274,7 @@ spec:
                       - disableTls
                       - restartDependency
                       - restartService
+                      - replacePods
               schedule:
                 description: 'When the cluster runs the experiment automatically: a cron expression, or {cron, at, meanSecondsBetween,
                   …}.'
@@ -1863,7 +1865,7 @@ spec:
                       maxLength: 320
                     event:
                       description: 'One of slow, errors, short outage, long outage, restart, failover, replica down, new address,
-                        DNS fails, start during outage, one instance; default: any.'
+                        DNS fails, start during outage, one instance, eviction, rollout; default: any.'
                       type: string
                     reason:
                       description: Why they are skipped.
@@ -1892,7 +1894,7 @@ spec:
                       maxLength: 320
                     event:
                       description: 'One of slow, errors, short outage, long outage, restart, failover, replica down, new address,
-                        DNS fails, start during outage, one instance; default: any.'
+                        DNS fails, start during outage, one instance, eviction, rollout; default: any.'
                       type: string
                     reason:
                       description: Why a failure is accepted.
@@ -1944,21 +1946,22 @@ spec:
             type: object
             properties:
               phase:
-                description: 'Waiting: the cluster is unavailable. Saved: the cluster has the suite. Refused: it does not,
-                  and will not until the spec changes.'
+                description: 'Waiting: the cluster is unavailable. Saved: the cluster has the suite. Running: a run is unfinished.
+                  Refused: the cluster does not have the suite, and will not until the spec changes.'
                 type: string
                 enum:
                 - Waiting
                 - Saved
+                - Running
                 - Refused
               message:
-                description: Why the suite is waiting, was refused, or does not run.
+                description: What the suite is doing or has found, or why it waits, was refused or skipped a run.
                 type: string
               observedGeneration:
                 description: The generation of the spec that was saved or refused.
                 type: integer
               suite:
-                description: The suite's name in the cluster, for `raftchaos suite show NAME`.
+                description: NAMESPACE/NAME, as in `raftchaos suite show NAMESPACE/NAME`.
                 type: string
               suspendedBy:
                 description: 'Spec: `schedule.suspend` has suspended the schedule, and resumes it. Cluster: only `raftchaos
@@ -2020,6 +2023,9 @@ spec:
                 format: date-time
               currentRun:
                 description: The ID of the unfinished run, for `raftchaos suite watch RUN`.
+                type: string
+              progress:
+                description: The cells that the unfinished run has done, and all its cells, as in 12/43.
                 type: string
               lastRun:
                 description: The latest run that has finished.
@@ -2088,6 +2094,76 @@ spec:
                     description: 'Why the run ended early: cancelled, halted, frozen, outOfTime, abandoned, tokenInvalid,
                       restored, stateFull, checkFailed.'
                     type: string
+              skippedRun:
+                description: The latest run that was due, if it was skipped.
+                type: object
+                required:
+                - time
+                - reason
+                properties:
+                  time:
+                    description: When it was due.
+                    type: string
+                    format: date-time
+                  reason:
+                    description: Why it did not start.
+                    type: string
+              failedCells:
+                description: The first 100 cells that fail, beginning with the most harmful.
+                type: array
+                items:
+                  description: A cell whose latest result calls for action.
+                  type: object
+                  required:
+                  - cell
+                  - cause
+                  - fix
+                  properties:
+                    cell:
+                      description: The service, the dependency and the event.
+                      type: string
+                    cause:
+                      description: What happened.
+                      type: string
+                    fix:
+                      description: What to do about it.
+                      type: string
+                    task:
+                      description: The task of a failure, for `raftchaos task show TASK`.
+                      type: string
+              otherCells:
+                description: The first 100 other cells to look at, such as inconclusive ones.
+                type: array
+                items:
+                  description: A cell whose latest result calls for action.
+                  type: object
+                  required:
+                  - cell
+                  - cause
+                  - fix
+                  properties:
+                    cell:
+                      description: The service, the dependency and the event.
+                      type: string
+                    cause:
+                      description: What happened.
+                      type: string
+                    fix:
+                      description: What to do about it.
+                      type: string
+                    task:
+                      description: The task of a failure, for `raftchaos task show TASK`.
+                      type: string
+              untested:
+                description: The first 100 services and links that run, but that `spec.services` lacks.
+                type: array
+                items:
+                  type: string
+              notes:
+                description: Why the latest run has left out cells or ended early, and what it has restarted.
+                type: array
+                items:
+                  type: string
         x-kubernetes-validations:
         - rule: size(self.metadata.name) <= 63 && self.metadata.name.matches('^[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$')
           message: expected a name of at most 63 lower-case letters, digits and inner hyphens
@@ -2099,6 +2175,10 @@ spec:
     - name: Phase
       type: string
       jsonPath: .status.phase
+      priority: 0
+    - name: Progress
+      type: string
+      jsonPath: .status.progress
       priority: 0
     - name: Next
       type: string
@@ -2132,11 +2212,7 @@ spec:
       type: integer
       jsonPath: .status.cells.untested
       priority: 0
-    - name: Suite
-      type: string
-      jsonPath: .status.suite
-      priority: 1
-    - name: Why
+    - name: Message
       type: string
       jsonPath: .status.message
-      priority: 1
+      priority: 0

@@ -8,16 +8,16 @@ import pytest
 from msgspec import to_builtins
 from msgspec.structs import replace
 
+from raftchaos._version import VERSION
 from raftchaos.client.api_client import Client
 from raftchaos.client.messages.suites import SuiteRunRow, SuiteView
+from raftchaos.cluster.state.registry import NodeStatus
 from raftchaos.common.errors import ApiServerFailed, InvalidDocument, NoQuorum, NotFound, Refused
 from raftchaos.common.identity.impersonation import Confinement, Impersonation
 from raftchaos.common.network.kubernetes import Json
-from raftchaos.common.schema.names import is_name
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.experiments.cells import CellPosition, FaultKind
 from raftchaos.experiments.suites import ResolvedSuite, SuiteCounts, SuiteRunStatus
-from raftchaos.experiments.validation.loader import parse_suite
 from raftchaos.operator.admission import AdmissionWebhook
 from raftchaos.operator.authorization import ExperimentAuthorizer
 from raftchaos.operator.crds import build_crds
@@ -29,9 +29,11 @@ from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.reconcile import FINALIZER
 from raftchaos.operator.suite_controller import SuiteController, SuiteResource
 from raftchaos.operator.validation import analyze_suite
+from raftchaos.suites.planning.submitted_suite import resolve_submitted_suite
 from tests.support.fake_api_server import ANN, BOB, KEY, FakeApiServer, admit
 
 UID = "0d3b0f3a-6b0e-4f5e-9f5e-3a8d3f1c2b4a"
+NAME = "shop/weekly"
 POLICY = OperatorPolicy(frozenset({"vault"}), {"maxPods": 2})
 SLOW = {"name": "slow", "scenario": "network_delay", "parameters": {"delayMs": 100}}
 APPLICATION = {"baseUrl": "https://web.shop", "requests": [{"name": "cart", "path": "/cart"}]}
@@ -73,7 +75,7 @@ def run_row(run_id: str, counts: SuiteCounts | None) -> SuiteRunRow:
     """Return a run that has finished with these counts, or an unfinished one."""
     return SuiteRunRow(
         id=run_id,
-        suite="weekly",
+        suite=NAME,
         status=SuiteRunStatus.RUNNING if counts is None else SuiteRunStatus.FINISHED,
         stop_reason=None,
         submitted_ms=0,
@@ -93,6 +95,7 @@ class FakePeers:
         self.counts = SuiteCounts()
         self.cancelled: list[str] = []
         self.has_quorum = True
+        self.release = VERSION
         self.is_suspended: bool | None = None
         """None while there is no schedule."""
 
@@ -100,10 +103,17 @@ class FakePeers:
         if not self.has_quorum:
             raise NoQuorum("there is no leader")
 
+    async def nodes(self) -> list[SimpleNamespace]:
+        return [SimpleNamespace(name="raftchaos-0", voter=True, status=NodeStatus.ACTIVE, version=self.release)]
+
+    async def suite_matrix(self, name: str, *, before_first_run: bool) -> None:
+        return None
+
     async def save_suite(
-        self, document: Mapping[str, Any], *, impersonation: Impersonation, may_replace: bool
+        self, document: Mapping[str, Any], *, impersonation: Impersonation, may_replace: bool, former_name: str
     ) -> SuiteView:
-        saved = parse_suite(document, "the suite")
+        saved = resolve_submitted_suite("the suite", document).saved
+        self.saved.pop(former_name, None)
         self.saved[saved.name] = saved.suite
         self.impersonation = impersonation
         self.is_suspended = saved.schedule and (saved.schedule.suspended or bool(self.is_suspended))
@@ -130,7 +140,7 @@ class FakePeers:
         self.is_suspended = None
 
     async def suite_runs(self, name: str) -> tuple[SuiteRunRow, ...]:
-        return self.runs
+        return tuple(run for run in self.runs if run.suite == name)
 
     async def cancel_suite_run(self, run_id: str, *, reason: str) -> None:
         self.cancelled.append(run_id)
@@ -187,7 +197,7 @@ async def test_each_experiment_gets_the_user_the_default_pods_and_the_limits(ope
     resource = await operator.apply(suite(experiment(), own_service, allow=["restartService"]))
     assert (resource.status.phase, resource.finalizers) == ("Saved", [FINALIZER])
     assert operator.peers.impersonation == Impersonation("bob", groups=("people",), protected_namespaces=("vault",))
-    for saved in operator.peers.saved[f"weekly-{UID}"].experiments:
+    for saved in operator.peers.saved[NAME].experiments:
         (rule,) = saved.steps[0].pod_rules
         assert (rule.namespace, rule.is_default, saved.limits.max_pods) == ("shop", True, 2)
 
@@ -365,7 +375,7 @@ async def test_the_status_has_the_counts_of_the_last_finished_run(operator: Oper
     await operator.reconcile()
     status = (await operator.reconcile()).status
     assert status.last_run is not None
-    assert (status.current_run, status.last_run.id) == ("now", "last")
+    assert status.last_run.id == "last"
     assert (status.last_run.passed, status.last_run.applicable, status.last_run.untested) == (3, 4, 5)
     assert (status.last_run.not_run, status.last_run.outdated, status.last_run.tested) == (6, 7, 2)
     # The counts of 0.5.0 had fewer fields.
@@ -401,11 +411,34 @@ async def test_deletion_waits_for_the_end_of_the_run(operator: Operator) -> None
     assert (await operator.reconcile()).finalizers == []
 
 
-@pytest.mark.parametrize("name", ["a", "a" * 63, "a" * 25 + "-b"])
-def test_the_name_of_the_suite_ends_with_the_whole_uid(name: str) -> None:
-    suite_name = SuiteResource({"metadata": {"name": name, "uid": UID}}).suite_name
-    assert is_name(suite_name)
-    assert suite_name.endswith(UID)
+@pytest.mark.parametrize(("name", "prefix"), [("a", "a"), ("a" * 63, "a" * 26), ("a" * 25 + "-b", "a" * 25)])
+def test_the_former_name_is_that_of_0_5_0(name: str, prefix: str) -> None:
+    assert SuiteResource({"metadata": {"name": name, "uid": UID}}).former_suite_name == f"{prefix}-{UID}"
+
+
+async def as_left_by_0_5_0(operator: Operator) -> str:
+    """Save a suite with an unfinished run under its former name, and return that."""
+    name = (await operator.apply(scheduled(suspend=False))).former_suite_name
+    operator.peers.saved = {name: operator.peers.saved[NAME]}
+    operator.peers.runs = (replace(run_row("now", None), suite=name),)
+    operator.resource["status"]["suite"] = name
+    return name
+
+
+async def test_the_suite_of_0_5_0_is_renamed_once_the_voters_are_upgraded(operator: Operator) -> None:
+    former_name = await as_left_by_0_5_0(operator)
+    operator.peers.release = "0.5.0"
+    assert ((await operator.reconcile()).status.phase, list(operator.peers.saved)) == ("Waiting", [former_name])
+    operator.peers.release = VERSION
+    assert ((await operator.reconcile()).status.suite, list(operator.peers.saved)) == (NAME, [NAME])
+    assert operator.peers.cancelled == []
+
+
+async def test_a_deletion_before_the_renaming_ends_the_suite_of_0_5_0(operator: Operator) -> None:
+    await as_left_by_0_5_0(operator)
+    operator.resource["metadata"]["deletionTimestamp"] = "2027-01-15T09:00:00Z"
+    assert (await operator.reconcile()).finalizers == [FINALIZER]
+    assert (operator.peers.saved, operator.peers.cancelled) == ({}, ["now"])
 
 
 async def test_a_suite_that_a_refusal_has_ended_shows_in_the_metrics(operator: Operator) -> None:
