@@ -16,11 +16,29 @@ lazy from raftchaos.common.schema.names import SYSTEM_NAMESPACES
 lazy from raftchaos.common.system.clock import SystemClock
 lazy from raftchaos.common.system.logs import set_up
 lazy from raftchaos.experiments.validation.loader import parse_suite
+lazy from raftchaos.operator.api_client import ApiServerClient
 lazy from raftchaos.operator.crds import as_yaml, build_crds
 lazy from raftchaos.operator.main import OperatorSettings, run_operator
 lazy from raftchaos.operator.peer_login import ServiceAccountLogin
 lazy from raftchaos.operator.policy import OperatorPolicy
+lazy from raftchaos.operator.removal import prepare_removal
 lazy from raftchaos.suites.planning.suite_document import folder_suite
+
+_KUBERNETES_OPTION = click.option(
+    "--kubernetes", "url", default="", metavar="URL", help="Kubernetes API server; default: the in-cluster address."
+)
+_ACCOUNT_OPTION = click.option(
+    "--service-account",
+    "account",
+    type=click.Path(path_type=Path, file_okay=False),
+    metavar="DIR",
+    help="Folder with the service account's token and ca.crt; default: this pod's service account.",
+)
+_KUBERNETES_AUTH_OPTION = click.option(
+    "--kubernetes-auth",
+    is_flag=True,
+    help="Authenticate to the peers with this pod's service account, in place of RAFTCHAOS_TOKEN.",
+)
 
 
 @click.group("operator", cls=CommandGroup)
@@ -103,21 +121,9 @@ def suite_command(folder: Path, settings: tuple[str, ...]) -> None:
     metavar="FILE",
     help="Keep objectives for the resources in the Prometheus that this file names. A missing file removes them.",
 )
-@click.option(
-    "--kubernetes", "url", default="", metavar="URL", help="Kubernetes API server; default: the in-cluster address."
-)
-@click.option(
-    "--service-account",
-    "account",
-    type=click.Path(path_type=Path, file_okay=False),
-    metavar="DIR",
-    help="Folder with the service account's token and ca.crt; default: this pod's service account.",
-)
-@click.option(
-    "--kubernetes-auth",
-    is_flag=True,
-    help="Authenticate to the peers with this pod's service account, in place of RAFTCHAOS_TOKEN.",
-)
+@_KUBERNETES_OPTION
+@_ACCOUNT_OPTION
+@_KUBERNETES_AUTH_OPTION
 @click.option("--log-format", type=click.Choice(["console", "json"]), default="console", help="Log format.")
 @peer_option
 def run_command(
@@ -159,15 +165,46 @@ def run_command(
         objectives=objectives,
         discovery=discovery,
     )
-    peer_addresses, credentials = select_cluster(peers)
-    if kubernetes_auth:
-        pod_account = PodAccount(Kubernetes(url or in_cluster_url(), settings.account))
-        credentials = Credentials(source=ServiceAccountLogin(pod_account, SystemClock()).credentials)
+    client = _client_of_peers(peers, url, settings.account, kubernetes_auth=kubernetes_auth)
 
     async def run() -> None:
-        # The operator retries by itself. A longer call would delay its cancellations, and could outlast its Lease.
-        async with Client(peer_addresses, credentials=credentials, validation_timeout=0.0) as client:
+        async with client:
             await run_operator(settings, client)
 
     set_up("info", log_format, "operator")
     asyncio.run(run())
+
+
+@command.command("pre-delete")
+@_KUBERNETES_OPTION
+@_ACCOUNT_OPTION
+@_KUBERNETES_AUTH_OPTION
+@peer_option
+def pre_delete_command(url: str, account: Path | None, kubernetes_auth: bool, peers: str) -> None:
+    """Prepare the removal of raftchaos from Kubernetes. `helm uninstall` runs this.
+
+    It deletes the operators, ends all tasks and the schedules of all resources, deletes the peers on the nodes, and
+    removes the finalizers. The resources and the results stay.
+
+    \b
+    Example:
+      raftchaos operator pre-delete --kubernetes http://127.0.0.1:8001     with `kubectl proxy`
+    """
+    account = account or SERVICE_ACCOUNT
+    client = _client_of_peers(peers, url, account, kubernetes_auth=kubernetes_auth)
+
+    async def run() -> None:
+        async with client, ApiServerClient(url or in_cluster_url(), account) as server:
+            await prepare_removal(server, client, SystemClock())
+
+    set_up("info", "console", "operator")
+    asyncio.run(run())
+
+
+def _client_of_peers(peers: str, url: str, account: Path, *, kubernetes_auth: bool) -> Client:
+    peer_addresses, credentials = select_cluster(peers)
+    if kubernetes_auth:
+        pod_account = PodAccount(Kubernetes(url or in_cluster_url(), account))
+        credentials = Credentials(source=ServiceAccountLogin(pod_account, SystemClock()).credentials)
+    # The operator retries by itself. A longer call would delay its cancellations, and could outlast its Lease.
+    return Client(peer_addresses, credentials=credentials, validation_timeout=0.0)

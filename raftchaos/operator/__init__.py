@@ -8,6 +8,7 @@ from being deleted before its faults are reverted.
 - `main` starts the components, and `controller` runs the reconciliation loop.
 - `reconcile` chooses the next action for a resource, and `schedules` handles the resources that have a schedule.
 - `suite_controller` saves each ChaosSuite resource as a suite, and `suite_status` mirrors its runs.
+- `removal` ends all faults and removes the finalizers before `helm uninstall` deletes the operator.
 - `informer` caches the resources, `api_client` talks to the Kubernetes API server, and `leader_election` picks the
   active replica of the operator.
 - `admission` is the webhook that checks resources when they are applied. `server` serves the webhook along with health

@@ -98,6 +98,25 @@ async def emit_event(
         log.warning("%s: could not record an event: %s", resource.display_name, error)
 
 
+async def list_unfinished_tasks(client: Client) -> dict[str, TaskRow]:
+    """Return all unfinished tasks by ID.
+
+    Raises:
+        RaftchaosError: The cluster has no quorum, so it could neither start nor cancel a task.
+    """
+    await client.status(strong=True, other_nodes=False)  # A strong read raises if there is no quorum.
+    tasks: dict[str, TaskRow] = {}
+    cursor = ""
+    while True:
+        page = await client.tasks(limit=limits.MAX_PAGE_SIZE, after=cursor)
+        unfinished_in_page = {row.id: row for row in page.tasks if row.status not in FINAL_TASK_STATUSES}
+        tasks |= unfinished_in_page
+        cursor = page.next
+        # Unfinished tasks are listed first, so a finished one marks the end.
+        if not cursor or len(unfinished_in_page) < len(page.tasks):
+            return tasks
+
+
 class ExperimentController:
     """Submits experiments from Kubernetes to the cluster, and copies their progress into each resource's status.
 
@@ -168,7 +187,7 @@ class ExperimentController:
         tasks: Mapping[str, TaskRow] | None = None
         if any(action not in _OFFLINE_ACTIONS for _, action in due_actions):
             try:
-                tasks = await self._list_unfinished_tasks()
+                tasks = await list_unfinished_tasks(self._client)
                 # An empty message clears the previous error.
                 self._cluster_errors.report("cluster", "")
             except RaftchaosError as error:
@@ -179,24 +198,6 @@ class ExperimentController:
             for resource, action in due_actions:
                 group.create_task(self._reconcile(resource, action, tasks))
         return bool(pending_actions)
-
-    async def _list_unfinished_tasks(self) -> dict[str, TaskRow]:
-        """Return all unfinished tasks by ID.
-
-        Raises:
-            RaftchaosError: The cluster has no quorum, so it could neither start nor cancel a task.
-        """
-        await self._client.status(strong=True, other_nodes=False)  # A strong read raises if there is no quorum.
-        tasks: dict[str, TaskRow] = {}
-        cursor = ""
-        while True:
-            page = await self._client.tasks(limit=limits.MAX_PAGE_SIZE, after=cursor)
-            unfinished_in_page = {row.id: row for row in page.tasks if row.status not in FINAL_TASK_STATUSES}
-            tasks |= unfinished_in_page
-            cursor = page.next
-            # Unfinished tasks are listed first, so a finished one marks the end.
-            if not cursor or len(unfinished_in_page) < len(page.tasks):
-                return tasks
 
     async def _reconcile(
         self, resource: ExperimentResource, action: ReconcileAction, tasks: Mapping[str, TaskRow] | None
