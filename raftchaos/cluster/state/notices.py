@@ -7,6 +7,7 @@ from msgspec import Meta
 
 from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
 from raftchaos.cluster.state.problems import Announcement
+from raftchaos.cluster.state.suite_runs import Attempt
 from raftchaos.common.records.record import Count, Record
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.experiments.reasons.explanation import Explanation
@@ -37,6 +38,14 @@ class EndedSuiteRun(Record, frozen=True):
     suite: str
     stop_reason: StopReason | None
     outcome: SuiteOutcome
+
+
+class SuiteTaskOrigin(Record, frozen=True):
+    """The suite run that has started the task of a notice."""
+
+    suite: str
+    run: str
+    attempt: Attempt
 
 
 class Notice(Record, frozen=True):
@@ -78,6 +87,8 @@ class Notice(Record, frozen=True):
     announcement: Announcement | None = None
     is_accepted: bool = False
     """Whether the verdict is a failure that the task's cell accepts."""
+    origin: SuiteTaskOrigin | None = None
+    """None unless the notice is the verdict of a task of a suite run."""
 
     @property
     def position(self) -> tuple[int, int]:

@@ -13,7 +13,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from raftchaos.cluster.state.notices import EndedSuiteRun, Notice, NoticeKind
+from raftchaos.cluster.state.notices import EndedSuiteRun, Notice, NoticeKind, SuiteTaskOrigin
 from raftchaos.cluster.state.open_warnings import EndCause, WordedWarning
 from raftchaos.cluster.state.problems import (
     MAX_ANNOUNCED_PROBLEMS,
@@ -57,7 +57,9 @@ def enqueue_notices(transaction: Transaction) -> None:
         if kind is NoticeKind.VERDICT:
             unconfirmed_nodes = _unconfirmed_nodes(transaction, event.task)
             notice = replace(notice, explanation=event.data["reason"], unconfirmed_nodes=unconfirmed_nodes)
-            notice = replace(notice, is_accepted=_is_accepted_failure(transaction, notice))
+            if not transaction.context.is_before_0_6:
+                is_accepted = _is_accepted_failure(transaction, notice)
+                notice = replace(notice, is_accepted=is_accepted, origin=_origin(transaction, event.task))
         elif kind is NoticeKind.SUITE_RUN_ENDED:
             notice = replace(notice, suite_run=_ended_suite_run(transaction, event.data["suiteRun"]))
         _enqueue(transaction, notice)
@@ -168,9 +170,16 @@ def _notice_kind(event: Event) -> NoticeKind | None:
 
 def _is_accepted_failure(transaction: Transaction, notice: Notice) -> bool:
     task = transaction.base.tasks.get(notice.task)
-    if task is None or notice.verdict != Verdict.FAILED or transaction.context.is_before_0_6:
+    if task is None or notice.verdict != Verdict.FAILED:
         return False
     return task.orchestration.cell is not None and task.orchestration.cell.acceptance is not None
+
+
+def _origin(transaction: Transaction, task: str) -> SuiteTaskOrigin | None:
+    for run in transaction.suite_runs.values():
+        if run.current is not None and run.current_task == task:
+            return SuiteTaskOrigin(run.name, run.id, run.current)
+    return None
 
 
 def _ended_suite_run(transaction: Transaction, run_id: str) -> EndedSuiteRun:
