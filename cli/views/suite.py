@@ -41,7 +41,7 @@ def describe_progress(view: SuiteRunView) -> str | None:
     if progress is None:
         return None
     if progress.waiting_for_run is not None:
-        return f"Waiting for the run {progress.waiting_for_run}, since only one suite runs at a time."
+        return f"Waiting for the run {progress.waiting_for_run}, whose faults may reach the same services."
     if progress.remaining_seconds is None:
         return None if view.stop_reason else "Checking the experiments against the running services."
     if progress.waiting_for_task is not None:

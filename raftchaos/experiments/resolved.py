@@ -34,6 +34,7 @@ from raftchaos.common.node_selection import TargetRule
 from raftchaos.common.records.record import Count, Integer, Record, is_plain, pack
 from raftchaos.common.runs import RunId
 from raftchaos.experiments.cell_definition import MAX_CELL_TEXT_LENGTH, CellDefinition
+from raftchaos.experiments.independence import Independence
 from raftchaos.experiments.statuses import CoordinationMode
 from raftchaos.faults.spec.redirect_steps import redirect_steps
 from raftchaos.faults.spec.resolved import MAX_SEED, DelaySeconds, ResolvedStep
@@ -176,6 +177,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """The cell of the result matrix that gets the result, if any."""
     release: Annotated[str, Meta(max_length=MAX_CELL_TEXT_LENGTH)] | None = None
     """The `MappedService.release` of the cell's service, if a suite run has started the experiment and knew that."""
+    independence: Independence | None = None
+    """None unless a suite run has started the experiment."""
     repaired_services: tuple[str, ...] = ()
     """The services that work as intended, by the word of the submitter, whatever earlier tasks have left broken."""
     secrets: Mapping[str, str | None] = field(default_factory=dict)

@@ -2,12 +2,15 @@
 
 All that a run has done is in the replicated state, so a new leader continues it. The runner itself remembers only how
 often it has found a node busy, and when it has last watched the system. A new leader merely begins to count again.
+
+Each run has a loop of its own, so that one which waits for a node delays no other.
 """
 
 import asyncio
 import logging
+from collections import defaultdict
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -29,8 +32,8 @@ from raftchaos.common.errors import (
     UsageError,
 )
 from raftchaos.common.text import shorten_message
+from raftchaos.experiments.independence import Independence
 from raftchaos.experiments.resolved import ResolvedOrchestration
-from raftchaos.experiments.suites import ResolvedSuite
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, ServiceMap
 from raftchaos.leader.schedule_warnings import MAX_WAIT_SECONDS, ClusterWarnings, describe_obstacle, obstacle_for
 from raftchaos.leader.target_lookup import TargetResolver, look_up_targets
@@ -38,7 +41,7 @@ from raftchaos.node.context import PeerContext
 from raftchaos.node.wakeups import wait_for_event, watch_state
 from raftchaos.suites.planning.discovery_memory import memory_commands
 from raftchaos.suites.planning.suite_cells import SuiteCell, resolve_cell, without_consents
-from raftchaos.suites.runs import start
+from raftchaos.suites.runs import start, turns
 from raftchaos.suites.runs.comparison import compare_with_system, needs_service_map
 from raftchaos.suites.runs.entries import cells_of_suite, with_all_entries
 from raftchaos.suites.runs.next_step import Begin, Start, next_step
@@ -48,6 +51,8 @@ _POLL_SECONDS: Final = 1.0
 _WARNING_PAUSE_SECONDS: Final = 5
 _WATCH_INTERVAL_MS: Final = 600_000
 """How often a run with planned cells watches the system again, between two cells, to see new releases and links."""
+_SHARED_WATCH_MS: Final = 1000
+"""For how long after its end a watch serves the other runs that were waiting for one."""
 
 LOGGER = logging.getLogger(__name__)
 
@@ -74,6 +79,23 @@ class _Pause(NamedTuple):
     busy_count: int
 
 
+class _Watch(NamedTuple):
+    """A watch of the running system."""
+
+    began_ms: int
+    ended_ms: int
+    service_map: ServiceMap
+
+
+@dataclass(slots=True)
+class _RunMemory:
+    """What this leader remembers of a run."""
+
+    pause: _Pause | None = None
+    watched_ms: int = 0
+    wake: asyncio.Event = field(default_factory=asyncio.Event)
+
+
 class SuiteRunner:
     """Advances the unfinished suite runs while this peer leads."""
 
@@ -82,8 +104,9 @@ class SuiteRunner:
         self._peer = peer
         self._support = support
         self._acting = acting
-        self._pause: _Pause | None = None
-        self._watched_ms = 0
+        self._memories: dict[str, _RunMemory] = defaultdict(_RunMemory)
+        self._watch_lock = asyncio.Lock()
+        self._latest_watch: _Watch | None = None
         self._has_logged_bug = False
         self._wake = watch_state(
             peer,
@@ -94,28 +117,37 @@ class SuiteRunner:
 
     async def run(self) -> None:
         """Advance the runs until cancelled."""
-        while True:
-            self._wake.clear()
-            is_needed = bool(self._peer.state.suite_runs) and self._acting()
-            if is_needed:
-                await self.advance()
-            await wait_for_event(self._wake, _POLL_SECONDS if is_needed else None)
+        async with asyncio.TaskGroup() as group:
+            while True:
+                self._wake.clear()
+                run_ids = list(self._peer.state.suite_runs) if self._acting() else []
+                for run_id in run_ids:
+                    if run_id not in self._memories:
+                        group.create_task(self._follow(run_id, self._memories[run_id].wake))
+                for memory in self._memories.values():
+                    memory.wake.set()
+                await wait_for_event(self._wake, _POLL_SECONDS if run_ids else None)
 
-    async def advance(self) -> None:
-        """Propose the next command of each run that does not have to wait."""
-        for run_id in list(self._peer.state.suite_runs):
-            state = self._peer.state
-            if run_id not in state.suite_runs or not self._acting():
-                continue
-            try:
-                if command := await self._next_command(state, state.suite_runs[run_id]):
-                    await self._propose(command)
-            except RaftchaosError as error:  # The next iteration or the next leader retries.
-                LOGGER.warning("the suite run %s could not advance: %s", run_id, error.message)
-            except Exception:  # One run's data must not stop one leader after another.
-                if not self._has_logged_bug:
-                    LOGGER.exception("the suite run %s could not advance", run_id)
-                self._has_logged_bug = True
+    async def _follow(self, run_id: str, wake: asyncio.Event) -> None:
+        """Advance a run until it has finished, or this peer no longer leads."""
+        while run_id in self._peer.state.suite_runs and self._acting():
+            wake.clear()
+            await self.advance(run_id)
+            await wake.wait()
+        del self._memories[run_id]
+
+    async def advance(self, run_id: str) -> None:
+        """Propose the next command of an unfinished run, unless it has to wait."""
+        state = self._peer.state
+        try:
+            if command := await self._next_command(state, state.suite_runs[run_id]):
+                await self._propose(command)
+        except RaftchaosError as error:  # The next iteration or the next leader retries.
+            LOGGER.warning("the suite run %s could not advance: %s", run_id, error.message)
+        except Exception:  # One run's data must not stop one leader after another.
+            if not self._has_logged_bug:
+                LOGGER.exception("the suite run %s could not advance", run_id)
+            self._has_logged_bug = True
 
     async def _propose(self, command: commands.LeaderCommand) -> None:
         """Propose a command, and record it if a task cannot start.
@@ -147,7 +179,7 @@ class SuiteRunner:
             case Begin():
                 return await self._begin(run)
             case Start(attempt) if self._should_watch_again(run, attempt):
-                await self._watch()
+                await self._watch(run)
                 return None
             case Start(attempt, entry):
                 return await self._start(state, run, attempt, entry)
@@ -156,39 +188,53 @@ class SuiteRunner:
 
     def _should_watch_again(self, run: SuiteRun, attempt: Attempt) -> bool:
         has_planned_cells = run.suite is not None and bool(run.suite.plan.services)
-        is_due = abs(self._now_ms() - self._watched_ms) >= _WATCH_INTERVAL_MS
+        is_due = abs(self._now_ms() - self._memories[run.id].watched_ms) >= _WATCH_INTERVAL_MS
         return has_planned_cells and is_due and not attempt.is_restart
 
-    async def _watch(self) -> ServiceMap | None:
-        """Watch the running system, and store what is new. Return its map, or None if it could not be watched."""
+    async def _watch(self, run: SuiteRun) -> ServiceMap | None:
+        """Return a new map of the running system, or None if that cannot be watched. Runs that ask at once share it."""
+        async with self._watch_lock:
+            watch = self._latest_watch
+            began_ms = self._now_ms()
+            is_new = watch is not None and run.waits_since_ms <= watch.began_ms <= began_ms
+            if watch is None or not is_new or began_ms - watch.ended_ms > _SHARED_WATCH_MS:
+                service_map = await self._watch_and_remember()
+                watch = None if service_map is None else _Watch(began_ms, self._now_ms(), service_map)
+                self._latest_watch = watch
+        self._memories[run.id].watched_ms = self._now_ms()
+        return None if watch is None else watch.service_map
+
+    async def _watch_and_remember(self) -> ServiceMap | None:
+        """Watch the running system, and store what is new about the services that no run is testing."""
+        under_test = turns.services_under_test(self._peer.state)
         try:
             service_map = await self._support.watch_services()
         except Exception:  # The cells are worth running without it, and the exit code says what is missing.
             LOGGER.exception("could not watch the running system for a suite")
             return None
-        finally:
-            self._watched_ms = self._now_ms()
+        under_test |= turns.services_under_test(self._peer.state)
         try:
             for command in memory_commands(self._peer.state.seen_services, service_map, self._now_ms()):
-                await self._peer.write(command)
+                if services := tuple(service for service in command.services if service.name not in under_test):
+                    await self._peer.write(replace(command, services=services))
         except (Refused, UsageError) as error:  # Another watch would be refused too.
             LOGGER.warning("could not store what a suite has seen of the running system: %s", error.message)
             return None
         return service_map
 
-    async def _compare(self, suite: ResolvedSuite) -> Comparison | None:
-        """Return how the running system differs from a suite, or None if that is not known."""
-        if not needs_service_map(suite):
+    async def _compare(self, run: SuiteRun) -> Comparison | None:
+        """Return how the running system differs from a run's suite, or None if that is not known."""
+        assert run.suite is not None
+        if not needs_service_map(run.suite):
             return Comparison()
-        service_map = await self._watch()
+        service_map = await self._watch(run)
         if service_map is None:
             return None
-        return compare_with_system(self._peer.state, service_map, suite, self._now_ms())
+        return compare_with_system(self._peer.state, service_map, run.suite, self._now_ms())
 
     async def _begin(self, run: SuiteRun) -> commands.BeginSuiteRun:
-        assert run.suite is not None
         term = self._peer.state.term
-        comparison = await self._compare(run.suite)
+        comparison = await self._compare(run)
         state = self._peer.state
         whole_run = with_all_entries(state, run)
         resumed = start.find_resumed_run(state, whole_run, self._now_ms()) if run.options.resume else None
@@ -202,6 +248,7 @@ class SuiteRunner:
             resumed_run=None if resumed is None else resumed.id,
             kept=kept,
             revision=run.revision,
+            independent_runs=turns.independent_runs(state, run),
         )
 
     async def _start(
@@ -210,7 +257,8 @@ class SuiteRunner:
         """Return the command that starts or refuses an attempt, or None if it has to wait."""
         assert run.suite is not None
         task_id = attempt.task_id(run.id)
-        pause = self._pause if self._pause is not None and self._pause.task == task_id else _Pause(task_id, 0, 0)
+        memory = self._memories[run.id]
+        pause = memory.pause if memory.pause is not None and memory.pause.task == task_id else _Pause(task_id, 0, 0)
         if self._now_ms() < pause.until_ms:
             return None
         cell = cells_of_suite(state, run.suite)[attempt.experiment]
@@ -222,14 +270,14 @@ class SuiteRunner:
                 experiment = await self._plan(state, run, cell, task_id)
             # A restart is the cure for what may have caused a warning.
             if run.heeds_warnings and not attempt.is_restart and await self._waits_for_warning(run, experiment):
-                self._pause = pause._replace(until_ms=self._now_ms() + 1000 * _WARNING_PAUSE_SECONDS)
+                memory.pause = pause._replace(until_ms=self._now_ms() + 1000 * _WARNING_PAUSE_SECONDS)
                 return None
         except NoQuorum, OutcomeUnknown:
             raise  # That says nothing about the experiment.
         except RaftchaosError as error:
             if isinstance(error, NodeTooSlow | ApiServerFailed) and pause.busy_count < len(BUSY_PAUSES_SECONDS):
                 until_ms = self._now_ms() + 1000 * BUSY_PAUSES_SECONDS[pause.busy_count]
-                self._pause = _Pause(task_id, until_ms, pause.busy_count + 1)
+                memory.pause = _Pause(task_id, until_ms, pause.busy_count + 1)
                 return None
             reason = error.message_with_remedy
             if isinstance(cell.source, ResolvedOrchestration):  # Only a handwritten experiment can have secrets.
@@ -239,6 +287,8 @@ class SuiteRunner:
             LOGGER.exception("could not prepare the task %s", task_id)
             reason = f"raftchaos has a bug ({type(error).__name__}); the log of {state.leader} has the details"
             return commands.RefuseSuiteTask(state.term, run.id, attempt, reason, entry, run.revision)
+        independence = Independence.of(run.id, turns.independent_runs(self._peer.state, run))
+        experiment = replace(experiment, independence=independence)
         return commands.StartSuiteTask(state.term, run.id, attempt, experiment, entry, run.revision)
 
     async def _plan(self, state: ClusterState, run: SuiteRun, cell: SuiteCell, task_id: str) -> ResolvedOrchestration:

@@ -9,6 +9,8 @@ counts, because it is meant to be short.
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from msgspec.structs import replace
+
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.problems import (
     BrokenService,
@@ -27,6 +29,7 @@ from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.experiments.suites import StopReason
 from raftchaos.suites.runs.entries import with_all_entries
 from raftchaos.suites.runs.order import next_attempt
+from raftchaos.suites.runs.turns import awaited_runs
 
 START_GRACE_MS: Final = 5 * 60_000
 """How late a due run may be. That outlasts an election, and the restart of the only voter."""
@@ -110,24 +113,28 @@ def _overdue_suites(state: ClusterState, now_ms: int) -> list[OverdueSuite]:
 
 
 def _stuck_suites(state: ClusterState, now_ms: int) -> list[OverdueSuite]:
-    """Return the suites of all unfinished runs if the first is stuck, since the others wait for that one."""
-    run = next(iter(state.suite_runs.values()), None)
-    if run is None:
-        return []
-    previous_run = next(reversed(state.finished_suite_runs.values()), None)
-    turn_ms = 0 if previous_run is None else previous_run.ended_ms or 0
-    expected_ms = run.idle_since_ms or max(run.submitted_ms, turn_ms)
-    task = None if run.current_task is None else state.tasks.get(run.current_task)
-    if task is not None:  # The deadline also ends a pause, and the wait for an approval.
-        expected_ms = task.deadline_ms + int(1000 * task.orchestration.recovery_timeout_seconds)
-    elif run.current_task is not None:
-        expected_ms = max(expected_ms, _end_of_task_ms(state, run.current_task))
-    if now_ms < expected_ms + STUCK_AFTER_MS:
-        return []
-    return [
-        OverdueSuite(name=waiting.name, since_ms=expected_ms, cause=OverdueCause.STUCK, stuck_run=run.id)
-        for waiting in state.suite_runs.values()
-    ]
+    """Return the suites of the runs that are stuck, and of those that wait for them."""
+    problems: dict[str, OverdueSuite] = {}
+    for run in state.suite_runs.values():
+        expected_ms = _expected_progress_ms(state, run)
+        is_late = now_ms >= expected_ms + STUCK_AFTER_MS
+        awaited = awaited_runs(state, run) if run.current is None and (is_late or problems) else []
+        if cause := next((problems[other] for other in awaited if other in problems), None):
+            problems[run.id] = replace(cause, name=run.name)
+        elif is_late and not awaited:
+            problems[run.id] = OverdueSuite(
+                name=run.name, since_ms=expected_ms, cause=OverdueCause.STUCK, stuck_run=run.id
+            )
+    return list(problems.values())
+
+
+def _expected_progress_ms(state: ClusterState, run: SuiteRun) -> int:
+    """Return the time by which a run that waits for no other should have made its next step."""
+    if run.current_task is None:
+        return run.waits_since_ms
+    if task := state.tasks.get(run.current_task):  # The deadline also ends a pause, and the wait for an approval.
+        return task.deadline_ms + int(1000 * task.orchestration.recovery_timeout_seconds)
+    return max(run.idle_since_ms, _end_of_task_ms(state, run.current_task))
 
 
 def _end_of_task_ms(state: ClusterState, task: str) -> int:

@@ -100,7 +100,7 @@ MUTANTS = (
         "status RUNNING",
         SUITE_STATE,
     ),
-    Mutant("suite runs take turns", "cluster.state_machine.apply.suite_runs:begin_suite_run", "iter", SUITE_STATE),
+    Mutant("suite runs take turns", "cluster.state_machine.apply.suite_runs:begin_suite_run", "older_ids", SUITE_STATE),
     Mutant(
         "a service is restarted only with the consent",
         "cluster.state_machine.apply.suite_attempts:_entry_that_is_due",

@@ -254,7 +254,7 @@ class SuiteRun(Record, frozen=True, omit_defaults=True):
     current: Attempt | None = None
     """The attempt whose task has been submitted, and whose result has not been recorded."""
     idle_since_ms: Count = 0
-    """The time at which the run began, or at which the result of its latest task was recorded."""
+    """The time at which the run began, got the result of its latest task, or last stopped waiting for another run."""
     stop_reason: StopReason | None = None
     ended_ms: Count | None = None
     outcome: SuiteOutcome | None = None
@@ -285,6 +285,11 @@ class SuiteRun(Record, frozen=True, omit_defaults=True):
     def current_task(self) -> str | None:
         """The ID of the task of `current`."""
         return None if self.current is None else self.current.task_id(self.id)
+
+    @property
+    def waits_since_ms(self) -> int:
+        """The time since which a run without a task has done nothing, and for which its window has not moved."""
+        return self.submitted_ms + self.waited_ms if self.began_ms is None else self.idle_since_ms
 
     @property
     def stops_ms(self) -> int | None:

@@ -20,6 +20,7 @@ from raftchaos.cluster.state.runs import Effect, Run
 from raftchaos.common.records.record import Count, Finite, Record, pack, unpack
 from raftchaos.common.runs import RunId, RunStatus
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.independence import Independence
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import CoordinationMode, TaskStatus
@@ -120,6 +121,7 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     """The time at which the first redirect was granted, if the task had one."""
     experiment_version: str | None = None
     """The result of `experiments.version.experiment_version`, if the experiment has a cell."""
+    independence: Independence | None = None
 
     @property
     def nodes_omitted(self) -> int:

@@ -565,6 +565,8 @@ class BeginSuiteRun(LeaderCommand, frozen=True):
     kept: tuple[KeptResult, ...] = ()
     """The results to take over from `resumed_run`."""
     revision: Count = 0
+    independent_runs: tuple[str, ...] = ()
+    """The unfinished runs for which it need not wait."""
 
 
 class StartSuiteTask(LeaderCommand, frozen=True):
@@ -627,6 +629,8 @@ class FinishSuiteRun(LeaderCommand, frozen=True):
     revision: Count = 0
     comparison: Comparison | None = None
     """The comparison from which the outcome was computed. With None, the run keeps the one that it began with."""
+    waiting_runs: tuple[str, ...] = ()
+    """The runs that have waited for this one, so that their time windows move."""
 
 
 class AddFreeze(Command, frozen=True):

@@ -7,7 +7,7 @@ A run is *open* until it has ended. A slot has at most one open run.
 """
 
 from collections.abc import Iterable, Iterator
-from itertools import product
+from itertools import combinations, product
 
 from raftchaos.cluster.admission import suite_space
 from raftchaos.cluster.admission.blast_radius import fault_keys, nodes_of, pods_of, runs_in_blast_radius
@@ -24,6 +24,7 @@ from raftchaos.cluster.state.suite_runs import MAX_FINISHED_SUITE_RUNS, MAX_SUIT
 from raftchaos.cluster.state.tasks import Task
 from raftchaos.common import limits
 from raftchaos.common.runs import RunStatus
+from raftchaos.experiments.independence import are_independent
 from raftchaos.experiments.statuses import CoordinationMode, TaskStatus
 
 _STARTED_STATUSES = (RunStatus.GRANTED, RunStatus.ACTIVE)
@@ -239,10 +240,13 @@ def _check_suite_entries(state: ClusterState) -> Iterator[str]:
 
 
 def _check_suite_runs(state: ClusterState) -> Iterator[str]:
-    """Check that suite runs take turns, stop with a halt, and stay within their space."""
-    for position, run in enumerate(state.suite_runs.values()):
-        if position > 0 and run.began_ms is not None:
-            yield f"the suite run {run.id} has begun before an earlier one has finished"
+    """Check that only independent suite runs test at once, and that all stop with a halt and stay in their space."""
+    testing_runs = (run for run in state.suite_runs.values() if run.current and not run.current.is_restart)
+    tasks = [state.tasks[task] for run in testing_runs if (task := run.current_task) and task in state.tasks]
+    for first, second in combinations(tasks, 2):
+        if not are_independent(first.orchestration.independence, second.orchestration.independence):
+            yield f"the tasks {first.id} and {second.id} of two suite runs are not independent"
+    for run in state.suite_runs.values():
         if state.halted and run.stop_reason is None:
             yield f"the cluster is halted and the suite run {run.id} is {run.status}"
     for run in (*state.suite_runs.values(), *state.finished_suite_runs.values()):

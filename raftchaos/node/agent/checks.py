@@ -155,6 +155,15 @@ class _InstanceBaseline:
     ended_ms: int
 
 
+@dataclass(slots=True)
+class _FaultlessPeriod:
+    """The time since the latest task that could affect the services of a suite run."""
+
+    since_ms: int
+    has_seen_deployment: bool = False
+    """Whether a watched instance has got new processes in it."""
+
+
 class Checks:
     """The checks of this node."""
 
@@ -167,10 +176,8 @@ class Checks:
         """For each task that has begun, what was known about its suite run then."""
         self._has_foreign_fault = False
         """Whether a fault may be active that is not that of a suite's current cell. No result is kept meanwhile."""
-        self._faultless_since_ms: int | None = None
-        """The time since which no task has been past its baseline, or None if one is."""
-        self._has_seen_deployment = False
-        """Whether a watched instance has got new processes since then."""
+        self._faultless: dict[str, _FaultlessPeriod] = {}
+        """The periods of the suite runs beside which only the tasks of independent runs are past their baselines."""
 
     @property
     def is_lingering(self) -> bool:
@@ -198,11 +205,11 @@ class Checks:
         self._has_foreign_fault = bool(state.unreverted_runs) or any(task.started_ms for task in foreign_tasks)
         if not state.suite_runs:
             self._baselines.clear()
-        if any(task.started_ms for task in state.tasks.values()):
-            self._faultless_since_ms = None
-            self._has_seen_deployment = False
-        elif self._faultless_since_ms is None:
-            self._faultless_since_ms = now_ms
+        self._faultless = {
+            run: self._faultless.get(run) or _FaultlessPeriod(now_ms)
+            for run in state.suite_runs
+            if not any(task.started_ms and self._may_affect(task, run) for task in state.tasks.values())
+        }
 
         def of_type(definition_type: type) -> list[Assignment]:
             return [assignment for assignment in assignments if isinstance(assignment.definition, definition_type)]
@@ -214,6 +221,11 @@ class Checks:
         for check in unstarted:
             if check.task and check.task.started_ms:
                 self._keep_baselines(check, check.task.started_ms)
+
+    def _may_affect(self, task: Task, run: str) -> bool:
+        """Return whether a task may affect the services of a suite run. Runs that could do so take turns."""
+        suite_task = self._suite_tasks.get(task.id)
+        return suite_task is None or suite_task.run == run
 
     def _reassign[R: _Result](
         self,
@@ -264,7 +276,8 @@ class Checks:
         """
         if check.suite_task is None:
             return [result]
-        if self._has_seen_deployment and isinstance(result.failure, ChangedForm):
+        period = self._faultless.get(check.suite_task.run)
+        if period is not None and period.has_seen_deployment and isinstance(result.failure, ChangedForm):
             check.run_baseline = None
             check.history.clear()
             return [] if check.task is None else [result]
@@ -281,8 +294,9 @@ class Checks:
 
     def add_record(self, check: Check[ProbeSample], record: ServiceActivity, now_ms: int) -> list[ProbeSample]:
         """Do the same for an observer. The first record of an instance also brings its baseline from earlier tasks."""
-        if record.uptime_ms is not None and self._faultless_since_ms is not None:
-            self._has_seen_deployment |= now_ms - record.uptime_ms > self._faultless_since_ms
+        period = None if check.suite_task is None else self._faultless.get(check.suite_task.run)
+        if record.uptime_ms is not None and period is not None:
+            period.has_seen_deployment |= now_ms - record.uptime_ms > period.since_ms
         is_first = record.instance not in check.introduced
         samples = self.add_result(check, ProbeSample(now_ms, ((0, 0),), service_activity=record), record.instance)
         if not (is_first and samples and _takes_baseline(check)):

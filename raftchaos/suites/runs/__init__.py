@@ -5,6 +5,7 @@
 - `start` takes each cell's history from earlier runs, and the results of a run that is resumed.
 - `check_trial` ends a run whose checks fail before its first fault.
 - `comparison` finds what the suite leaves untested, and what is gone.
+- `turns` says which runs go side by side.
 - `order` chooses the next experiment, and those that a broken service blocks.
 - `entry_results` decides from a judged cell whether to repeat its experiment, and which services to restart.
 - `ladder` puts those in order, `restarts` makes the experiment for each, and `restart_effects` amends the cell.

@@ -11,7 +11,7 @@ from raftchaos.experiments.suites import SUITE_LEASE_SECONDS, StopReason
 from raftchaos.suites.judging.judged_cell import unjudged_tasks
 from raftchaos.suites.planning.discovery_memory import SeenSystem
 from raftchaos.suites.planning.selection import Exclusions
-from raftchaos.suites.runs import check_trial, order
+from raftchaos.suites.runs import check_trial, order, turns
 from raftchaos.suites.runs.comparison import with_current_comparison
 from raftchaos.suites.runs.entries import cells_of_suite, with_all_entries
 from raftchaos.suites.runs.entry_results import entry_result
@@ -46,16 +46,22 @@ def next_step(state: ClusterState, run: SuiteRun, now_ms: int) -> commands.Leade
         return _finish(state, run, now_ms)
     if check_trial.must_end(run):
         return commands.StopSuiteRun(state.term, run.id, StopReason.CHECK_FAILED)
-    attempt = None if run.began_ms is None else order.next_attempt(run, now_ms)
+    awaits_turn = bool(turns.awaited_runs(state, run))
+    # The window of a waiting run is going to move.
+    attempt = None if run.began_ms is None else order.next_attempt(run, run.waits_since_ms if awaits_turn else now_ms)
+    if attempt is not None and attempt.is_restart:  # A broken service must not wait.
+        awaits_turn = False
     if run.began_ms is not None and attempt is None:
         is_complete = all(entry.attempts for entry in order.pending_entries(run))
         return _finish(state, run, now_ms) if is_complete else _stop(state, run, StopReason.OUT_OF_TIME)
-    if run.is_out_of_time(now_ms) and run.id == next(iter(state.suite_runs)):  # A window waits for its turn.
+    if run.is_out_of_time(now_ms) and not awaits_turn:
         return _stop(state, run, StopReason.OUT_OF_TIME)
     if run.lacks_lease(now_ms):
         return _stop(state, run, StopReason.ABANDONED) if _is_abandoned(state, run, now_ms) else None
-    if attempt is None:
-        return Begin() if _may_begin(state, run) else None
+    if awaits_turn:
+        return None
+    if attempt is None:  # The histories that the run is about to copy must be complete.
+        return None if any(cell.awaits_result for cell in state.cells.values()) else Begin()
     entry = run.entry(attempt.experiment)
     assert entry is not None
     may_start = now_ms >= order.earliest_start_ms(run, attempt) and order.overlapping_task(state, entry) is None
@@ -99,11 +105,6 @@ def _is_withdrawn(state: ClusterState, run: SuiteRun, experiment: ResolvedOrches
     return exclusions.excludes_experiment(experiment) or not cell.consents.issuperset(experiment.consents)
 
 
-def _may_begin(state: ClusterState, run: SuiteRun) -> bool:
-    """Return whether a run is the oldest, and the histories that it is about to copy are complete."""
-    return run.id == next(iter(state.suite_runs)) and not any(cell.awaits_result for cell in state.cells.values())
-
-
 def _stop(state: ClusterState, run: SuiteRun, reason: StopReason) -> commands.StopSuiteRun:
     return commands.StopSuiteRun(state.term, run.id, reason, _STOP_MESSAGES[reason])
 
@@ -120,5 +121,12 @@ def _finish(state: ClusterState, run: SuiteRun, now_ms: int) -> commands.FinishS
     run = with_current_comparison(state, run, now_ms)
     outcome = run_outcome(state, run, now_ms)
     return commands.FinishSuiteRun(
-        state.term, run.id, outcome, run.stop_reason, tuple(excluded), run.revision, run.comparison
+        term=state.term,
+        id=run.id,
+        outcome=outcome,
+        stop_reason=run.stop_reason,
+        excluded=tuple(excluded),
+        revision=run.revision,
+        comparison=run.comparison,
+        waiting_runs=turns.waiting_runs(state, run),
     )

@@ -3,8 +3,7 @@
 The rules have no memory. They derive everything from a run that has all its entries (see `entries`), so a new leader
 reaches the same decisions.
 
-Experiments run one at a time. Outside of Kubernetes, the cluster counts every overlapping task as a confounder, so even
-two experiments without a common dependency could turn each other's failures into inconclusive verdicts.
+The experiments of one run take turns, since they share its checks.
 """
 
 from collections import defaultdict

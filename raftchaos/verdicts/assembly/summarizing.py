@@ -89,6 +89,7 @@ def full_summary(progress: Progress, conclusion: Conclusion, evaluation: Evaluat
         confined_to=confining_namespaces(orchestration),
         redirected_since_ms=min((run.granted_ms for run in progress.redirects if run.granted_ms), default=None),
         experiment_version=None if orchestration.cell is None else experiment_version(orchestration),
+        independence=orchestration.independence,
     )
 
 

@@ -34,6 +34,7 @@ from raftchaos.experiments.suites import ResolvedSuite, SavedSuite
 from raftchaos.experiments.validation.loader import parse_suite
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.results.service_map import DependencyKind, MappedService, ServiceInstance, ServiceLink, ServiceMap
+from raftchaos.faults.spec.resolved import ResolvedFault
 from raftchaos.leader.cell_recorder import CellRecorder
 from raftchaos.leader.suite_runner import SuiteRunner, SuiteSupport
 from raftchaos.node.context import PeerContext
@@ -191,11 +192,10 @@ class SuiteCluster(StateMachineDriver):
         while not reached():
             assert self.now_ms < end_ms, f"never reached: {self.started}"
             self.record_cells()
-            round_of_runner = self._runner.advance()
-            try:
-                round_of_runner.send(None)  # Nothing that it awaits here has to wait.
-            except StopIteration:
-                self.pass_time(TICK_SECONDS)
+            for run_id in list(self.state.suite_runs):
+                with contextlib.suppress(StopIteration):
+                    self._runner.advance(run_id).send(None)  # Nothing that it awaits here has to wait.
+            self.pass_time(TICK_SECONDS)
 
     def _new_runner(self) -> SuiteRunner:
         support = SuiteSupport(
@@ -267,9 +267,10 @@ class SuiteCluster(StateMachineDriver):
         if not experiment.services:
             return experiment
         # The simulated nodes have no services, so a planned cell gets a step that they can run.
+        fault = ResolvedFault("latency", {"proxy": ["web"], "latencyMs": 100.0, "match": {"path": experiment.name}})
         return orchestration(
             "parallel",
-            step("one", self.planned_seconds),
+            step("one", self.planned_seconds, faults=(fault,)),
             name=experiment.name,
             cell=experiment.cell,
             release=experiment.release,
@@ -308,8 +309,8 @@ class _Runner(SuiteRunner):
         super().__init__(cast(PeerContext, _Peer(cluster)), support, acting=lambda: True)
         self._cluster = cluster
 
-    async def _compare(self, suite: ResolvedSuite) -> Comparison | None:
-        return await super()._compare(suite) if self._cluster.comparison == "watched" else self._cluster.comparison
+    async def _compare(self, run: SuiteRun) -> Comparison | None:
+        return await super()._compare(run) if self._cluster.comparison == "watched" else self._cluster.comparison
 
 
 class _Peer:

@@ -132,10 +132,11 @@ def _dismiss(transaction: Transaction, environment: str, damage: Damage) -> None
         table.drop(min(table, key=lambda key: (table[key].since_ms, key)))
 
 
-def withdraw_dismissals(transaction: Transaction, environment: str, since_ms: int) -> None:
-    """Expect the traffic again that was dismissed since a time, because another service has turned out to be broken."""
+def withdraw_dismissals(transaction: Transaction, environment: str, services: Iterable[str], since_ms: int) -> None:
+    """Expect the recently dismissed traffic of some services again, because another has turned out to be broken."""
+    names = set(map(short_name, services))
     for dismissal in list(transaction.dismissals.values()):
-        if dismissal.environment == environment and dismissal.since_ms > since_ms:
+        if dismissal.environment == environment and dismissal.service in names and dismissal.since_ms > since_ms:
             transaction.dismissals.drop(dismissal.key)
 
 

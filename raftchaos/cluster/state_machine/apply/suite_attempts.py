@@ -1,8 +1,8 @@
 """Handlers for the attempts of a suite run: the tasks that it starts, and their results.
 
-The leader chooses what a run does next. These handlers enforce what must hold whatever it proposes: one task at a time,
-each attempt once, and no task after a stop, outside the time window, from an earlier version of the suite, or without
-the lease or the owner's token.
+The leader chooses what a run does next. These handlers enforce what must hold whatever it proposes: one task at a time
+among runs that are not independent, each attempt once, and no task after a stop, outside the time window, from an
+earlier version of the suite, or without the lease or the owner's token.
 """
 
 from typing import Final
@@ -38,6 +38,7 @@ from raftchaos.common import limits
 from raftchaos.common.records.record import pack
 from raftchaos.common.text import shorten_message
 from raftchaos.experiments.cells import RestartEffect
+from raftchaos.experiments.independence import Independence
 from raftchaos.experiments.suites import StopReason, SuiteRunStatus
 
 _RESERVATION_SLACK_BYTES: Final = 128
@@ -61,6 +62,8 @@ def start_suite_task(transaction: Transaction, command: commands.StartSuiteTask)
     now_ms = transaction.context.wall_ms
     if run.lacks_lease(now_ms):
         return results.refuse(results.CONFLICT, f"the lease of {run.id} has expired")
+    if not attempt.is_restart and (other_id := _run_in_the_way(transaction, command.orchestration.independence)):
+        return results.refuse(results.CONFLICT, f"the run {other_id} has a task that may disturb those of {run.id}")
     if stop_reason := _reason_to_stop(transaction, run):
         stop(transaction, run, stop_reason)
         return results.ok(suiteRun=run.id, stopped=str(stop_reason))
@@ -77,6 +80,12 @@ def start_suite_task(transaction: Transaction, command: commands.StartSuiteTask)
         entry = replace(entry, attempts=attempt.number, refusal=None)
     transaction.suite_runs.put(run.id, _with_entry(replace(run, current=attempt), entry))
     return results.ok(suiteRun=run.id, task=task_id)
+
+
+def _run_in_the_way(transaction: Transaction, independence: Independence | None) -> str | None:
+    """Return a run that has a task, and of which a new task is not independent."""
+    busy_ids = (run.id for run in transaction.suite_runs.values() if run.current is not None)
+    return next((run_id for run_id in busy_ids if independence is None or not independence.includes(run_id)), None)
 
 
 def _reason_to_stop(transaction: Transaction, run: SuiteRun) -> StopReason | None:
@@ -179,7 +188,8 @@ def _note_restart(
     if effect.are_users_well:
         damage.forget_broken_by(transaction, outcome.result.task)
     if effect in (RestartEffect.CURED, RestartEffect.WORK_RETURNED):
-        damage.withdraw_dismissals(transaction, entry.environment, outcome.result.ended_ms)
+        restarted = {restart.service for restart in entry.restarts if restart.service is not None}
+        damage.withdraw_dismissals(transaction, entry.environment, restarted, outcome.result.ended_ms)
     amended = replace(entry, result=outcome.result)
     return _with_restart(amended, attempt, task=task, has_succeeded=effect.are_users_well, effect=effect)
 

@@ -4,6 +4,7 @@ A run that ends early is first *stopped*, and finishes once the result of its la
 """
 
 from collections.abc import Iterable, Mapping
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
@@ -218,11 +219,12 @@ def cancel_current_task(transaction: Transaction, run: SuiteRun, message: str) -
 
 
 def begin_suite_run(transaction: Transaction, command: commands.BeginSuiteRun) -> CommandResult:
-    """Record what the leader has found out about the oldest unfinished run, whose tasks may then start."""
+    """Record what the leader has found out about a run whose turn has come. Its tasks may then start."""
     run = transaction.suite_runs.get(command.id)
     if run is None:
         return run_not_found(command.id)
-    if run.status is not SuiteRunStatus.PENDING or run.id != next(iter(transaction.suite_runs)):
+    older_ids = takewhile(lambda other_id: other_id != run.id, transaction.suite_runs)
+    if run.status is not SuiteRunStatus.PENDING or not set(older_ids).issubset(command.independent_runs):
         return results.refuse(results.CONFLICT, f"the run {run.id} is {run.status}, or it is not its turn")
     if command.revision != run.revision:
         return suite_has_changed(run)
@@ -293,22 +295,29 @@ def finish_suite_run(transaction: Transaction, command: commands.FinishSuiteRun)
     )
     if not transaction.context.is_before_0_6:
         finished = replace(finished, has_tested=any(entry.has_new_conclusion for entry in run.entries))
-    was_first = run.id == next(iter(transaction.suite_runs))
     transaction.suite_runs.drop(run.id)
-    if was_first and not transaction.context.is_before_0_6:
-        _give_next_run_its_turn(transaction)
+    for waiting_id in command.waiting_runs:
+        _move_window(transaction, waiting_id)
     suite_run_history.add(transaction, finished)
     data = {"suite": run.name, "suiteRun": run.id, "stopReason": to_plain(run.stop_reason), **to_plain(command.outcome)}
     transaction.emit(EventType.SUITE_RUN_ENDED, data)
     return results.ok(suiteRun=run.id)
 
 
-def _give_next_run_its_turn(transaction: Transaction) -> None:
-    """Move the window of the oldest waiting run. Of the suites that share an hour, only one would otherwise run."""
-    if (run := next(iter(transaction.suite_runs.values()), None)) is not None:
-        waited_ms = max(transaction.context.wall_ms - run.submitted_ms, 0)
-        window_ends_ms = None if run.window_ends_ms is None else run.window_ends_ms + waited_ms
-        transaction.suite_runs.put(run.id, replace(run, waited_ms=waited_ms, window_ends_ms=window_ends_ms))
+def _move_window(transaction: Transaction, run_id: str) -> None:
+    """Give a run back the time that it has waited. Of the suites that share an hour, only one would otherwise run."""
+    run = transaction.suite_runs.get(run_id)
+    if run is None or run.current is not None:
+        return
+    now_ms = transaction.context.wall_ms
+    waited_ms = max(now_ms - run.waits_since_ms, 0)
+    moved = replace(
+        run,
+        waited_ms=run.waited_ms + waited_ms,
+        window_ends_ms=None if run.window_ends_ms is None else run.window_ends_ms + waited_ms,
+        idle_since_ms=run.idle_since_ms if run.began_ms is None else now_ms,
+    )
+    transaction.suite_runs.put(run.id, moved)
 
 
 def _result_for_known_run(transaction: Transaction, run_id: str) -> CommandResult:

@@ -1,7 +1,7 @@
 """Decide whether the faults of one experiment could have reached the service of another.
 
-The cluster does not know which service calls which. A fault is therefore assumed to reach every service, unless it is
-*confined*: it acts only inside Kubernetes pods, and uses up nothing that those pods share with their neighbors. A
+A single task does not know which service calls which. A fault is therefore assumed to reach every service, unless it
+is *confined*: it acts only inside Kubernetes pods, and uses up nothing that those pods share with their neighbors. A
 confined fault reaches the services in the namespaces of its pods, because namespaces are how Kubernetes separates
 applications.
 

@@ -8,6 +8,7 @@ A breach with a confounder proves nothing about the service. These events are co
 - The proxy process of any node exited or hung while clients were using it.
 - Pods became unready because a fault also affected the kubelet's health probes.
 - Faults of other tasks were active, and could have reached the service (see the module `confinement`).
+  Those of an independent suite run cannot.
   A task that has seen a recovery and has ended before the baseline began explains only the values of a metric.
 
 These events can explain any kind of failure. The module `overload` finds the confounders that explain
@@ -15,7 +16,7 @@ only slow responses.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -30,6 +31,7 @@ from raftchaos.common.records.record import Count, unpack
 from raftchaos.common.runs import RunStatus
 from raftchaos.common.schema.reason import NameSample
 from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.independence import Independence, are_independent
 from raftchaos.experiments.reasons.steady_state import (
     Confounder,
     KubeletProbesHit,
@@ -219,6 +221,7 @@ class _FinishedTaskFields(Struct, rename="camel"):
     """The services that the task's faults targeted."""
     namespace: str = ""
     confined_to: tuple[str, ...] = ()
+    independence: Independence | None = None
     evaluation: _EvaluationFields = _EvaluationFields()
 
     @property
@@ -255,9 +258,10 @@ def _other_tasks(
             task_ids.add(finished.id)
     namespace_by_task = {}
     for task_id in sorted(task_ids - {task.id}):
-        namespace, confined_to = _namespaces_of(state, task_id)
-        if could_reach(confined_to, task.orchestration):
-            namespace_by_task[task_id] = namespace
+        other = _bounds_of(state, task_id)
+        is_independent = are_independent(other.independence, task.orchestration.independence)
+        if not is_independent and could_reach(other.confined_to, task.orchestration):
+            namespace_by_task[task_id] = other.namespace
     # Whoever can read the verdict of an experiment in one namespace may have no access to other namespaces.
     own_namespace = task.orchestration.namespace
     visible_ids = [task_id for task_id, namespace in namespace_by_task.items() if own_namespace in ("", namespace)]
@@ -265,11 +269,20 @@ def _other_tasks(
         yield OtherTasksActive(replace(NameSample.from_names(visible_ids), total=len(namespace_by_task)))
 
 
-def _namespaces_of(state: ExecutionState, task_id: str) -> tuple[str, tuple[str, ...]]:
-    """Return a task's own namespace and those that confine its faults. Both are empty if the task is forgotten."""
+class _Bounds(NamedTuple):
+    """A task's own namespace, and what keeps its faults from other tasks."""
+
+    namespace: str = ""
+    confined_to: tuple[str, ...] = ()
+    independence: Independence | None = None
+
+
+def _bounds_of(state: ExecutionState, task_id: str) -> _Bounds:
+    """Return the bounds of a task. A forgotten one has none."""
     if task := state.tasks.get(task_id):
-        return task.orchestration.namespace, confining_namespaces(task.orchestration)
+        experiment = task.orchestration
+        return _Bounds(experiment.namespace, confining_namespaces(experiment), experiment.independence)
     if data := state.finished_tasks.get(task_id):
         finished = unpack(data, _FinishedTaskFields)
-        return finished.namespace, finished.confined_to
-    return "", ()
+        return _Bounds(finished.namespace, finished.confined_to, finished.independence)
+    return _Bounds()
