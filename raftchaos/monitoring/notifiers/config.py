@@ -5,7 +5,8 @@
       - {name: chat, type: slack, url-file: /etc/raftchaos/chat.url}
 
 With `only: failures`, a receiver is not notified of suite runs that passed, or of tasks whose verdict is `passed` or
-`observed`, unless their faults may still be active. It still hears of warnings.
+`observed`, unless their faults may still be active. It still hears of warnings. `console-url` is the address at which
+the receiver's readers open the web console, if that is not the leader's own.
 
 A Slack URL is a secret, so it is read from a file, as is a webhook's secret key. Both files are read at startup.
 """
@@ -35,6 +36,9 @@ SLACK: Final = "slack"
 NOTIFIER_TYPES: Final = (WEBHOOK, SLACK)
 URL_RULE: Final = "an https:// URL, or http:// to a loopback address"
 _ONLY_KEY: Final = "only"
+_CONSOLE_KEY: Final = "console-url"
+_MAX_CONSOLE_URL_LENGTH: Final = 256
+"""Even the shortest form of a message has the link, and must fit into a request."""
 _FAILURES: Final = "failures"
 _REQUIRED_FIELDS: Final = {WEBHOOK: ("name", "type", "url", "secret-file"), SLACK: ("name", "type", "url-file")}
 _LOOPBACK: Final = re.compile(r"127\.\d+\.\d+\.\d+|localhost|::1")
@@ -53,6 +57,7 @@ class NotifierSettings:
     """The path of the file that contains the webhook's secret key or the Slack URL."""
     only_failures: bool = False
     """Whether to skip notifications for tasks whose verdict is `passed` or `observed` and that left no fault behind."""
+    console_url: str | None = None
 
 
 def notifier_settings(entries: list[dict[str, str]]) -> tuple[NotifierSettings, ...]:
@@ -64,6 +69,7 @@ def notifier_settings(entries: list[dict[str, str]]) -> tuple[NotifierSettings, 
             entry.get("url", ""),
             entry.get("secret-file") or entry["url-file"],
             _ONLY_KEY in entry,
+            entry.get(_CONSOLE_KEY),
         )
         for entry in entries
     )
@@ -87,11 +93,12 @@ def check_notifiers(value: object, origin: Origin, problems: Problems) -> None:
             )
             continue
         required_keys = _REQUIRED_FIELDS[entry["type"]]
-        for key in sorted(entry.keys() - {*required_keys, _ONLY_KEY}):
-            problems.add(origin, (*path, key), "an unknown field", UnknownField(required_keys), word=key)
+        known_keys = (*required_keys, _ONLY_KEY, _CONSOLE_KEY)
+        for key in sorted(entry.keys() - set(known_keys)):
+            problems.add(origin, (*path, key), "an unknown field", UnknownField(known_keys), word=key)
         if entry.get(_ONLY_KEY, _FAILURES) != _FAILURES:
             problems.add(origin, (*path, _ONLY_KEY), format_value(entry[_ONLY_KEY]), NotAChoice((_FAILURES,)))
-        for key in required_keys:
+        for key in (*required_keys, *entry.keys() & {_CONSOLE_KEY}):
             if violation := _validate_field(key, entry.get(key)):
                 # A URL may contain a secret, so the error message does not quote it.
                 problems.add(origin, (*path, key), "a URL" if "url" in key else format_value(entry.get(key)), violation)
@@ -119,4 +126,6 @@ def _validate_field(key: str, value: Any) -> Violation | None:
         return WrongType("a non-empty string")
     if key == "name" and not is_name(value):
         return InvalidValue(NAME_RULE)
-    return InvalidValue(URL_RULE) if key == "url" and not is_secure_url(value) else None
+    if key == _CONSOLE_KEY and (len(value) > _MAX_CONSOLE_URL_LENGTH or re.search(r"[?#]", value)):
+        return InvalidValue(f"a URL of at most {_MAX_CONSOLE_URL_LENGTH} characters, without ? or #")
+    return InvalidValue(URL_RULE) if key in ("url", _CONSOLE_KEY) and not is_secure_url(value) else None

@@ -114,8 +114,13 @@ class NoticeDispatcher:
 
     async def _deliver(self, notice: Notice) -> None:
         self._last_attempted_position = notice.position
+        if not self._notifier.wants(notice):  # That is no sign of life from the receiver.
+            self._unrecorded[notice.id] = True
+            return
+        state = self._state()
+        leader = state.nodes.get(state.leader)
         try:
-            await self._notifier.send(notice, self._view_for(notice))
+            await self._notifier.send(notice, self._view_for(notice), None if leader is None else leader.api_address)
         except DeliveryError as error:
             self._meter.notified(self._notifier.type, "failed")
             self._on_failure(notice, error)

@@ -31,6 +31,7 @@ from raftchaos.monitoring.notifiers.payloads import (
     slack_body,
     webhook_body,
 )
+from raftchaos.monitoring.notifiers.suite_payloads import report_link
 from raftchaos.probes.catalog import http
 from raftchaos.probes.runtime.ipc import ProbeResult
 from raftchaos.probes.spec.resolved import ResolvedProbe
@@ -78,6 +79,7 @@ class Notifier:
         self.name = settings.name
         self.type = settings.type
         self._only_failures = settings.only_failures
+        self._console_url = settings.console_url
         secret = read_secret(settings)
         self._clock = clock
         self._cluster_id = cluster
@@ -89,23 +91,36 @@ class Notifier:
             self._url = settings.url
             self._signing_key = secret
 
-    async def send(self, notice: Notice, view: SuiteRunView | None = None) -> None:
-        """Send a notice once, unless the receiver's settings filter it out. `view` is that of its suite run, if any.
+    def wants(self, notice: Notice) -> bool:
+        """Return whether the receiver gets a notice. In a chat, the message of a suite run speaks for its tasks."""
+        if notice.unconfirmed_nodes is not None:
+            return True
+        if self.type == SLACK and (notice.origin is not None or notice.is_accepted):
+            return False
+        return not (self._only_failures and _has_ended_well(notice))
+
+    async def send(self, notice: Notice, view: SuiteRunView | None = None, api_address: str | None = None) -> None:
+        """Send a notice once, if the receiver wants it.
+
+        Args:
+            view: That of the notice's suite run, if the cluster has kept that.
+            api_address: The HOST:PORT at which this peer serves the console.
 
         Raises:
             DeliveryError: The receiver did not respond with a 2xx status in time.
         """
-        if self._only_failures and _has_ended_well(notice):
+        if not self.wants(notice):
             return
+        link = None if view is None else report_link(view.id, self._console_url, api_address)
         headers = {
             "User-Agent": f"raftchaos/{VERSION}",
             "Content-Type": "application/json",
             ID_HEADER: global_notice_id(self._cluster_id, notice),
         }
         if self.type == SLACK:
-            body = slack_body(self._cluster_id, notice, view)
+            body = slack_body(self._cluster_id, notice, view, link)
         else:
-            body = webhook_body(self._cluster_id, notice, view)
+            body = webhook_body(self._cluster_id, notice, view, link)
             headers[SIGNATURE_HEADER] = signature(self._signing_key, int(self._clock.wall()), body)
         request = {"url": self._url, "method": "POST", "headers": headers, "body": body.decode()}
         if proxy := _proxy_for(self._url):
@@ -127,8 +142,7 @@ def _has_ended_well(notice: Notice) -> bool:
         outcome = notice.suite_run.outcome
         return outcome.exit_code == EXIT_CODES[Verdict.PASSED] and not outcome.counts.weaker
     # A service that an accepted failure has left broken gets a notice of its own.
-    is_expected = notice.is_accepted or notice.verdict in (Verdict.PASSED, Verdict.OBSERVED)
-    return is_expected and notice.unconfirmed_nodes is None
+    return notice.is_accepted or notice.verdict in (Verdict.PASSED, Verdict.OBSERVED)
 
 
 def _proxy_for(url: str) -> str | None:

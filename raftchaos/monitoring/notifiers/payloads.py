@@ -1,8 +1,8 @@
 """The bodies and the signature of notification requests.
 
 Every attempt to deliver a notice sends the same body, even after a change of Raft leader, provided that both leaders
-run the same raftchaos version. Only the signature changes, because it includes a timestamp, and the summary of a suite
-run shrinks if the cluster has dropped that run's details meanwhile.
+run the same raftchaos version. Only the signature changes, because it includes a timestamp. For a suite run, the link
+may lead to the new leader, and the summary shrinks if the cluster has dropped the run's details meanwhile.
 """
 
 import hashlib
@@ -20,7 +20,13 @@ from raftchaos.cluster.state.notices import Notice, NoticeKind
 from raftchaos.common.errors import RevertFailed
 from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.common.schema.values import MAX_BODY_CHARS
-from raftchaos.monitoring.notifiers.suite_payloads import describe_run, run_fields, summary_lines
+from raftchaos.monitoring.notifiers.suite_payloads import (
+    describe_report,
+    describe_run,
+    new_failure_lines,
+    run_fields,
+    task_fields,
+)
 from raftchaos.monitoring.notifiers.warning_payloads import describe_warning, warning_fields
 from raftchaos.monitoring.problem_text import describe_announcement
 from raftchaos.probes.catalog.http_requests import UNIQUE_NAME, UUID_NAME
@@ -55,7 +61,11 @@ def describe_notice(notice: Notice, view: SuiteRunView | None = None) -> str:
         return describe_run(notice.suite_run, view)
     if notice.kind == NoticeKind.HALTED:
         return f"The cluster was halted from {notice.node}{actor_suffix}{reason_suffix}"
-    outcome = f"Task {notice.task} has ended: {notice.status}, verdict {notice.verdict}{reason_suffix}"
+    subject = f"Task {notice.task}"
+    if notice.origin is not None and notice.origin.attempt.is_restart:
+        subject += f", the restart of {notice.origin.attempt.service} after {notice.origin.attempt.experiment},"
+    verdict = f"{notice.verdict} (accepted)" if notice.is_accepted else notice.verdict
+    outcome = f"{subject} has ended: {notice.status}, verdict {verdict}{reason_suffix}"
     if notice.unconfirmed_nodes is None:
         return outcome
     return f"{outcome.removesuffix('.')}. {_describe_unconfirmed(notice.unconfirmed_nodes)}"
@@ -68,8 +78,8 @@ def _describe_unconfirmed(nodes: NameSample) -> str:
     return f"Its faults may still be active on {names}: the revert is not confirmed. Run `raftchaos fault list`."
 
 
-def webhook_body(cluster: str, notice: Notice, view: SuiteRunView | None = None) -> bytes:
-    """Return the JSON body for a generic webhook. `view` is that of the notice's suite run, if it is kept."""
+def webhook_body(cluster: str, notice: Notice, view: SuiteRunView | None = None, link: str | None = None) -> bytes:
+    """Return the JSON body for a generic webhook. `view` and `link` are those of the notice's suite run, if any."""
     payload: dict[str, Any] = {
         "id": global_notice_id(cluster, notice),
         "cluster": cluster,
@@ -90,6 +100,8 @@ def webhook_body(cluster: str, notice: Notice, view: SuiteRunView | None = None)
         "by": notice.caller_name,
         "revertUnconfirmed": notice.kind == NoticeKind.REVERT_FAILED or notice.unconfirmed_nodes is not None,
     }
+    if notice.kind == NoticeKind.VERDICT:
+        payload |= {"accepted": notice.is_accepted, "suiteTask": task_fields(notice.origin)}
     if notice.warning is not None:
         payload["warning"] = warning_fields(cluster, notice.warning, notice.end_cause)
     if notice.announcement is not None:
@@ -98,21 +110,22 @@ def webhook_body(cluster: str, notice: Notice, view: SuiteRunView | None = None)
     if run is None:
         return _encode(payload)
     payload["revertUnconfirmed"] = run.outcome.exit_code == RevertFailed.spec.exit_code
-    payloads = ({**payload, "suiteRun": run_fields(run, view, max_items)} for max_items in _LIST_LENGTHS)
-    return _first_that_fits(payloads, {**payload, "suiteRun": run_fields(run, None, 0)})
+    payloads = ({**payload, "suiteRun": run_fields(run, view, link, max_items)} for max_items in _LIST_LENGTHS)
+    return _first_that_fits(payloads, {**payload, "suiteRun": run_fields(run, None, link, 0)})
 
 
-def slack_body(cluster: str, notice: Notice, view: SuiteRunView | None = None) -> bytes:
-    """Return the JSON body for Slack and compatible receivers. `view` is as for `webhook_body`."""
+def slack_body(cluster: str, notice: Notice, view: SuiteRunView | None = None, link: str | None = None) -> bytes:
+    """Return the JSON body for Slack and compatible receivers. The arguments are those of `webhook_body`."""
+    closing_lines = [] if view is None else [describe_report(view, link)]
 
     def payload_with(lines: Iterable[str]) -> dict[str, Any]:
-        text = "\n".join([describe_notice(notice, view), *lines])
+        text = "\n".join([describe_notice(notice, view), *lines, *closing_lines])
         for character, escape in _SLACK_ESCAPES:
             text = text.replace(character, escape)
         # Without Slack's markup, the asterisks and underscores in a name or a label stay as they are.
         return {"text": f"{text}\n{global_notice_id(cluster, notice)}", "mrkdwn": False}
 
-    summaries = [] if view is None else [summary_lines(view, max_items) for max_items in _LIST_LENGTHS]
+    summaries = [] if view is None else [new_failure_lines(view, max_items) for max_items in _LIST_LENGTHS]
     if notice.warning is not None and notice.warning.recommendation:
         summaries = [[notice.warning.recommendation]]
     return _first_that_fits(map(payload_with, summaries), payload_with(()))

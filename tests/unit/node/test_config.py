@@ -215,6 +215,8 @@ def test_notifiers_of_the_config_file(tmp_path: Path) -> None:
         ("{name: a, type: slack, url: 'https://a.b/SECRET'}", "an unknown field"),
         ("{name: 'A B', type: slack, url-file: /x}", "name"),
         ("{name: a, type: pigeon}", "expected a notifier of the type"),
+        ("{name: a, type: slack, url-file: /f, console-url: 'http://chaos.example'}", "expected an https:// URL"),
+        ("{name: a, type: slack, url-file: /f, console-url: 'https://chaos.example/#/'}", "without ? or #"),
         ("text", "expected a notifier of the type"),
     ],
 )

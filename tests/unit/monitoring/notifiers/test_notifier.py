@@ -14,9 +14,10 @@ import pytest
 from aiohttp import web
 from msgspec.structs import replace
 
-from raftchaos.cluster.state.notices import EndedSuiteRun, Notice
+from raftchaos.cluster.state.notices import EndedSuiteRun, Notice, SuiteTaskOrigin
 from raftchaos.cluster.state.open_warnings import EndCause, Urgency, WordedWarning
 from raftchaos.cluster.state.problems import Announcement, BrokenService
+from raftchaos.cluster.state.suite_runs import Attempt
 from raftchaos.common.errors import HostEnvironmentError
 from raftchaos.common.schema.reason import Abridged, NameSample
 from raftchaos.common.schema.values import MAX_BODY_CHARS
@@ -34,7 +35,9 @@ from raftchaos.monitoring.notifiers.payloads import webhook_body
 from raftchaos.verdicts.wording.sentences import describe_explanation
 from tests.support.core.suite_cluster import FAILS, SuiteCluster, cell_experiment, suite_of
 from tests.support.core.warning_reports import disk_warning, largest_warning
-from tests.support.report.suite_runs import WEEKLY_RUN, cell, failed, view_of
+from tests.support.core.watched_system import Service, WatchedSystem, watching
+from tests.support.report.suite_runs import HAD_FAILED, WEEKLY_RUN, cell, failed, view_of
+from tests.support.service_records import WORKER, activity, link
 from tests.support.services.notification_receiver import NotificationReceiver, run_probe, secret_file
 from tests.support.tls.server_certificates import write_certificate
 
@@ -109,6 +112,8 @@ async def test_a_webhook_is_signed_and_has_all_fields(tmp_path: Path) -> None:
         "reasonCodes": [],
         "by": "ops",
         "revertUnconfirmed": False,
+        "accepted": False,
+        "suiteTask": None,
     }
     assert receiver.got[1][1] == body, "every attempt sends the same body"
 
@@ -200,12 +205,86 @@ async def test_the_end_of_a_suite_run_is_sent_with_its_summary(tmp_path: Path) -
     run = webhook_payload["suiteRun"]
     assert (run["passedShare"], run["counts"]["failed"], run["failures"][0]["harm"]) == (17 / 24, 5, "lostWrites")
     assert run["untested"] == [{"service": "api", "dependency": "minio"}]
-    assert "verdict failed. 17 of 24 applicable cells passed" in webhook_payload["text"]
-    lines = slack_payload["text"].splitlines()
-    assert lines[0] == webhook_payload["text"]
-    worst = lines.index("Failures, the most harmful first:") + 1
-    assert lines[worst].startswith("• worker → postgres, long outage: failed audit, restarted (65 s). To do: ")
-    assert lines[worst + 3] == "• and 2 more"
+    assert webhook_payload["text"].endswith(f"verdict failed. {WEEKLY_RUN.summary.headline}")
+    first, title, worst, *_, report, _ = slack_payload["text"].splitlines()
+    weakness = WEEKLY_RUN.summary.weaknesses[0]
+    assert (first, title) == (webhook_payload["text"], "New failures:")
+    assert worst == f"• {weakness.title}. {weakness.impact} Fix in {weakness.service}: {weakness.fix}"
+    assert report == f"The whole report: raftchaos suite show {WEEKLY_RUN.id} --report report.html"
+
+
+async def test_a_chat_is_not_told_again_of_a_failure_that_is_known_or_accepted(tmp_path: Path) -> None:
+    cells = [
+        failed("known-db-slow", 1, earlier=HAD_FAILED),
+        failed("accepted-db-slow", 1, acceptance="The fix is planned."),
+        failed("<!channel>\n*new*-db-slow", 1),
+    ]
+    async with NotificationReceiver() as receiver:
+        await slack(tmp_path, receiver.url).send(suite_notice(1), view_of(cells))
+    (body,) = receiver.bodies
+    _, _, only_failure, _, _ = body["text"].splitlines()
+    assert r"Fix in &lt;!channel&gt;\n*new*: " in only_failure
+    assert ("<" in body["text"], body["mrkdwn"]) == (False, False)
+
+
+@pytest.mark.parametrize(
+    ("console_url", "api_address", "console"),
+    [
+        (None, "peer-1.example:7480", "https://peer-1.example:7480"),
+        (None, "[fd00::1]:7480", "https://[fd00::1]:7480"),
+        (None, "127.0.0.1:7480", None),
+        (None, "raftchaos-0.raftchaos.raftchaos.svc:7480", None),
+        ("https://chaos.example/", "127.0.0.1:7480", "https://chaos.example"),
+    ],
+)
+async def test_a_run_has_a_link_only_if_its_reader_can_reach_that(
+    tmp_path: Path, console_url: str | None, api_address: str, console: str | None
+) -> None:
+    async with NotificationReceiver() as receiver:
+        for kind, secret in ((WEBHOOK, KEY), (SLACK, receiver.url)):
+            settings = NotifierSettings("x", kind, receiver.url, secret_file(tmp_path, secret), console_url=console_url)
+            await Notifier(settings, SystemClock(), CLUSTER, run_probe).send(suite_notice(1), WEEKLY_RUN, api_address)
+    webhook_payload, slack_payload = receiver.bodies
+    url = console and f"{console}/#/services/runs/{WEEKLY_RUN.id}"
+    assert webhook_payload["suiteRun"]["url"] == url
+    assert f"The whole report: {url or 'raftchaos suite show'}" in slack_payload["text"]
+
+
+async def test_a_chat_gets_one_message_with_the_result_that_a_restart_has_settled(tmp_path: Path) -> None:
+    cluster = WatchedSystem(shop=Service(WORKER, after_fault=activity(link((6,), (7,))), after_restart=WORKER))
+    cluster.nodes["n1"].incarnation += 1
+    capabilities = list(cluster.state.nodes["n1"].capabilities)
+    cluster.must(cluster.registration("n1", capabilities=capabilities, notifiers=["pager", "chat"]))
+    view = cluster.complete(suite_of(watching("shop-db-down"), may_restart_services=True))
+    task, restart, end = cluster.state.notices.values()
+    async with NotificationReceiver() as hook, NotificationReceiver() as chat:
+        for notifier in (webhook(tmp_path, hook.url), slack(tmp_path, chat.url)):
+            await notifier.send(task)
+            await notifier.send(restart)
+            await notifier.send(end, view)
+    (message,) = chat.bodies
+    assert f"verdict failed. {view.summary.weaknesses[0].title}." in message["text"]
+    assert "New failures:" in message["text"]
+    task_body, restart_body, _ = hook.bodies
+    origin = {"suite": "weekly", "suiteRun": view.id, "experiment": "shop-db-down"}
+    assert (task_body["verdict"], task_body["suiteTask"]) == ("inconclusive", {**origin, "restartedService": None})
+    assert restart_body["suiteTask"] == {**origin, "restartedService": "shop"}
+    assert ", the restart of shop after shop-db-down, has ended" in restart_body["text"]
+
+
+async def test_a_chat_hears_at_once_what_a_task_of_a_suite_has_left_behind(tmp_path: Path) -> None:
+    of_suite = replace(VERDICT, origin=SuiteTaskOrigin("weekly", "weekly-1", Attempt("shop-db-slow", 1)))
+    accepted = replace(VERDICT, is_accepted=True)
+    broken = Announcement((BrokenService(name="shop", since_ms=0, environment="", task="checkout-1"),))
+    urgent = [
+        replace(of_suite, is_accepted=True, unconfirmed_nodes=NameSample.from_names(["n1"])),
+        replace(VERDICT, kind="revertFailed", verdict=""),
+        replace(VERDICT, kind="problem", verdict="", announcement=broken),
+    ]
+    chat = slack(tmp_path, "https://chat.example/hook")
+    assert [notice for notice in (of_suite, accepted, *urgent) if chat.wants(notice)] == urgent
+    body = json.loads(webhook_body(CLUSTER, accepted))
+    assert (body["accepted"], "verdict failed (accepted)" in body["text"]) == (True, True)
 
 
 async def test_a_suite_run_that_tested_nothing_is_sent_with_the_reason(tmp_path: Path) -> None:
@@ -217,11 +296,11 @@ async def test_a_suite_run_that_tested_nothing_is_sent_with_the_reason(tmp_path:
         await slack(tmp_path, receiver.url).send(notice, view)
         await slack(tmp_path, receiver.url).send(notice)
     webhook_payload, slack_payload, payload_without_view = receiver.bodies
-    assert webhook_payload["text"].endswith("verdict inconclusive. No cell was tested: web2 has a warning.")
+    assert webhook_payload["text"].endswith("verdict inconclusive. No test has run: web2 has a warning.")
     assert webhook_payload["suiteRun"]["passedShare"] is None
     assert slack_payload["text"].startswith(webhook_payload["text"])
     assert "%" not in slack_payload["text"]
-    assert "No cell was tested." in payload_without_view["text"]
+    assert "No test has run." in payload_without_view["text"]
 
 
 @pytest.mark.parametrize(("advice_length", "failure_count"), [(1500, 1), (4000, 0)])
@@ -234,7 +313,8 @@ async def test_a_summary_is_shortened_until_it_can_be_sent(
             await notifier.send(suite_notice(1), view_of(cells))
     webhook_payload, slack_payload = receiver.bodies
     assert len(webhook_payload["suiteRun"].get("failures", ())) == failure_count
-    assert ("To do:" in slack_payload["text"]) == (failure_count > 0)
+    assert ("Fix in" in slack_payload["text"]) == (failure_count > 0)
+    assert "The whole report: " in slack_payload["text"]
 
 
 async def test_only_a_suite_run_that_has_passed_is_no_failure(tmp_path: Path) -> None:

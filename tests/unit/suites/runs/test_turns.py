@@ -8,7 +8,7 @@ from raftchaos.cluster.state.problems import OverdueSuite
 from raftchaos.cluster.state.suite_runs import Attempt
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.experiments.reasons.steady_state import OtherTasksActive
-from raftchaos.experiments.suites import ResolvedSuite, SavedSuite, SuiteRunStatus
+from raftchaos.experiments.suites import ResolvedSuite, SuiteRunStatus
 from raftchaos.suites.planning.discovery_memory import memory_commands
 from raftchaos.suites.problems import STUCK_AFTER_MS, find_problems
 from raftchaos.verdicts.evaluation.causes.confounders import find_confounder
