@@ -72,7 +72,8 @@ def _completer(fetch_names: Callable[[Client], Awaitable[Iterable[str]]]) -> Cal
                 return await fetch_names(client)
 
         try:
-            names = call_peer(context.params.get("peers") or AUTO_PEER, request, warn_if_stale=False)
+            peers = context.params.get("peers") or AUTO_PEER
+            names = call_peer(peers, request, warn_if_stale=False, try_kubernetes=False)  # kubectl would take too long.
         except RaftchaosError, TimeoutError, OSError:
             return []
         return [name for name in names if name.startswith(incomplete)]

@@ -13,9 +13,11 @@ import click
 from raftchaos.common.errors import UsageError
 from raftchaos.common.network.address import AUTO_PEER, HTTP_PREFIX, PEER_VARIABLE
 lazy from raftchaos.common.schema.errors import spelling_hint
+lazy from raftchaos.common.schema.names import is_name
 
 _SECONDS_PER_UNIT: Final = {"ms": 0.001, "": 1.0, "s": 1.0, "m": 60.0, "min": 60.0, "h": 3600.0, "d": 86_400.0}
 _DURATION_PART: Final = re.compile(r"(\d{1,9}(?:\.\d{1,9})?) ?([a-z]+|$)")
+_NAMESPACE_META_KEY: Final = "raftchaos.namespace"
 
 
 SUBCOMMAND_ALIASES: Final = {"ls": "list", "rm": "remove", "recover": "revert"}
@@ -147,13 +149,38 @@ def peer_option[F: Callable[..., Any]](function: F) -> F:
         default=AUTO_PEER,
         show_envvar=True,
         callback=apply_insecure,
-        help="API addresses of peers, tried in order; default: your peer on this machine.",
+        help="API addresses of peers, tried in order, or kubernetes; default: your peer on this machine, your "
+        "latest login, or your current Kubernetes context.",
     )(insecure_option(function))
 
 
+def namespace_option[F: Callable[..., Any]](function: F) -> F:
+    """Add the option `-n NAMESPACE` to a command. `chosen_namespace` returns its value."""
+
+    def remember(context: click.Context, _: click.Parameter, namespace: str | None) -> None:
+        if namespace is not None and not is_name(namespace):
+            raise click.BadParameter(f"found {namespace!r}, expected lowercase letters, digits and hyphens")
+        context.meta[_NAMESPACE_META_KEY] = namespace
+
+    return click.option(
+        "-n",
+        "--namespace",
+        metavar="NAME",
+        expose_value=False,
+        callback=remember,
+        help="Keep to this Kubernetes namespace; default: all if you may, or else that of your context.",
+    )(function)
+
+
+def chosen_namespace() -> str | None:
+    """Return the value of `-n` of the running command, if it has one."""
+    context = click.get_current_context(silent=True)
+    return None if context is None else context.meta.get(_NAMESPACE_META_KEY)
+
+
 def client_options[F: Callable[..., Any]](function: F) -> F:
-    """Add the options of every command that calls a peer: `--peer`, `--insecure` and `--output`."""
-    return peer_option(output_option(function))
+    """Add the options of every command that calls a peer: `--peer`, `--insecure`, `--namespace` and `--output`."""
+    return peer_option(namespace_option(output_option(function)))
 
 
 def _parse_headers(_context: click.Context, _option: click.Parameter, texts: tuple[str, ...]) -> dict[str, str]:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from raftchaos.cli.options import peer_option
+from raftchaos.cli.options import chosen_namespace, namespace_option, peer_option
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import emit
 from raftchaos.common.errors import UsageError
@@ -23,6 +23,7 @@ lazy from raftchaos.common.subprocesses.spawn import start
 @click.option("--listen", metavar="HOST:PORT", default="127.0.0.1:0", help="Local address; default: a free port.")
 @click.option("--no-browser", is_flag=True, help="Only print the link.")
 @peer_option
+@namespace_option
 def command(listen: str, no_browser: bool, peers: str) -> None:
     """Serve the console on this machine until Ctrl-C, and open it in a browser.
 
@@ -32,6 +33,7 @@ def command(listen: str, no_browser: bool, peers: str) -> None:
     \b
     Examples:
       raftchaos console
+      raftchaos console -n shop
       raftchaos console --no-browser --listen 127.0.0.1:8080     then on your machine: ssh -L 8080:127.0.0.1:8080 HOST
     """
     host, port = parse_address(listen, what="--listen", any_port=True)
@@ -47,7 +49,8 @@ def command(listen: str, no_browser: bool, peers: str) -> None:
         server = ConsoleServer(client)
         async with server.serving(host, port):
             link = server.link()
-            emit(f"the console, as {session.name} ({session.role}), until Ctrl-C:\n  {link}")
+            scope = "" if (namespace := chosen_namespace()) is None else f" of the namespace {namespace}"
+            emit(f"the console{scope}, as {session.name} ({session.role}), until Ctrl-C:\n  {link}")
             with contextlib.nullcontext() if no_browser else _open_in_browser(link):
                 await asyncio.Event().wait()
 

@@ -5,9 +5,9 @@ import sys
 
 import click
 
-from raftchaos.cli.options import client_options
-from raftchaos.cli.peers.connection import call_peer, select_cluster
-from raftchaos.cli.views.output import print_note, show
+from raftchaos.cli.options import chosen_namespace, client_options
+from raftchaos.cli.peers.connection import call_peer, kubernetes_failure, select_cluster
+from raftchaos.cli.views.output import print_note, sanitize, show
 from raftchaos.cli.views.service_map import service_map_view
 from raftchaos.common.errors import Unreachable
 from raftchaos.common.network.address import AUTO_PEER
@@ -33,16 +33,19 @@ def command(seconds: int, peers: str, output: str) -> None:
     responses and whether a response begins as HTTP. Without a peer or a login, this shows the services of this machine.
 
     \b
-    Example:
+    Examples:
       raftchaos discover --seconds 60
+      raftchaos discover -n shop
     """
     if sys.stderr.isatty():
         print_note(f"Watching connections for {seconds} s ...")
     try:
         service_map = call_peer(peers, lambda client: client.discover(seconds))
     except Unreachable:
-        if not _has_no_cluster(peers):
+        if chosen_namespace() is not None or not _has_no_cluster(peers):
             raise
+        if failure := kubernetes_failure(peers):
+            print_note(sanitize(f"note: {failure.message} ({failure.hint})"))
         print_note("No peer is running here, so this shows only this machine. For a cluster, use `raftchaos login`.")
         service_map = _discover_this_machine(seconds)
     show(output, service_map, *service_map_view(service_map))

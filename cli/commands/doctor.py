@@ -17,7 +17,7 @@ from raftchaos.cli.compose_options import parse_compose_options, with_compose_op
 from raftchaos.cli.options import client_options
 from raftchaos.cli.peers.connection import select_cluster
 from raftchaos.cli.views.output import colorize, escape, show, table
-from raftchaos.client.contexts import require_addresses
+from raftchaos.client.contexts import KUBERNETES_PEER, require_addresses
 from raftchaos.common.errors import HostEnvironmentError, RaftchaosError, Unreachable
 from raftchaos.common.identity.unix_socket import find_socket, local_peers
 from raftchaos.common.network.address import HTTP_PREFIX, is_peer_named
@@ -71,7 +71,9 @@ def command(config: Path | None, compose: str, compose_options: str, docker_host
     )
     scheme = HTTP_PREFIX if settings.insecure or peers.startswith(HTTP_PREFIX) else ""
     running_addresses = [peer.address for peer in local_peers()] if config is None else []
-    addresses = require_addresses(peers) if peers_given else running_addresses or [settings.listen]
+    addresses = running_addresses or [settings.listen]
+    if peers_given:
+        addresses = [peers] if peers == KUBERNETES_PEER else require_addresses(peers)
     peer_addresses = [scheme + address for address in addresses]
     peer_checks = asyncio.run(_check_peers(peer_addresses, peers_given, start_command))
     peer_is_running = find_socket(settings.listen) is not None
@@ -132,9 +134,9 @@ async def _check_peer(address: str, required: bool, start_command: str) -> Prefl
         start_command: The command to suggest for starting the peer.
     """
     check_name = f"peer {address}"
-    _, credentials = select_cluster(address, allow_fallback=False)
+    addresses, credentials = select_cluster(address, allow_fallback=False)
     try:
-        async with Client([address], credentials=credentials, timeout=_PEER_TIMEOUT_SECONDS) as client:
+        async with Client(addresses, credentials=credentials, timeout=_PEER_TIMEOUT_SECONDS) as client:
             status = await client.status(other_nodes=False)
     except Unreachable as error:
         fix = f"start it: {start_command}; if it runs as another user, log in: raftchaos login {address}"

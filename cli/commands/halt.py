@@ -12,15 +12,28 @@ lazy from concurrent.futures import Future, ThreadPoolExecutor
 import click
 lazy from msgspec.structs import replace
 
-from raftchaos.cli.options import client_options
-from raftchaos.cli.peers.connection import call_peer, find_project_peer, member_fallback, select_cluster
+from raftchaos.cli.options import output_option, peer_option
+from raftchaos.cli.peers.connection import (
+    call_peer,
+    find_project_peer,
+    member_fallback,
+    name_kubernetes_context,
+    select_cluster,
+)
 from raftchaos.cli.views.output import escape, print_note, show
 from raftchaos.cli.views.reverts import revert_exit_code, revert_parts
 from raftchaos.common.errors import START_A_PEER, RaftchaosError, RevertFailed, Unreachable
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.network.address import AUTO_PEER, DEFAULT_API, is_peer_named
 lazy from raftchaos.client.api_client import Client
-lazy from raftchaos.client.contexts import TOKEN_VARIABLE, Login, local_address, usable_logins
+lazy from raftchaos.client.contexts import (
+    KUBERNETES_PEER,
+    TOKEN_VARIABLE,
+    Login,
+    kubernetes_login_folder,
+    local_address,
+    usable_logins,
+)
 lazy from raftchaos.client.messages.cluster import HaltResponse
 lazy from raftchaos.client.other_members import AbsentPeer
 lazy from raftchaos.client.reverts.confirmation import with_undo_journal
@@ -40,7 +53,8 @@ class _NoCluster(Unreachable):
 
 @click.command("halt")
 @click.option("--reason", default="", help="The reason; shown to all users.")
-@client_options
+@peer_option
+@output_option
 def command(reason: str, peers: str, output: str) -> int:
     """Revert every fault at once and start nothing more, until `raftchaos resume`.
 
@@ -94,6 +108,8 @@ def command(reason: str, peers: str, output: str) -> int:
         print_note(f"note: you run peers at {', '.join(addresses)}; halt those of other clusters with --peer")
     for login in logins:
         print_note(f"note: to halt the cluster of your login too, add --peer {','.join(login.peers)}")
+    if running_peers and (folder := kubernetes_login_folder()) is not None and os.path.isdir(folder):
+        print_note(f"note: to halt the cluster of your Kubernetes context too, add --peer {KUBERNETES_PEER}")
     return max([revert_exit_code(response.reverts), *other_exit_codes])
 
 
@@ -131,6 +147,7 @@ def _halt_cluster(
 
     def halt_own_peer() -> HaltResponse:
         if not has_local_peer:
+            name_kubernetes_context(peers)
             return call_peer(peers, lambda client: client.halt(reason))
         address = local_address(find_project_peer)
         return (

@@ -19,7 +19,7 @@ from raftchaos.cli.files import (
     read_documents,
     suite_of,
 )
-from raftchaos.cli.options import client_options, duration_seconds
+from raftchaos.cli.options import chosen_namespace, client_options, duration_seconds
 from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
 from raftchaos.cli.peers.local_peer import ensure_peer
 from raftchaos.cli.report_files import REPORTS_HELP
@@ -339,7 +339,16 @@ def _choose_peers(
     if cell_positions(experiments):
         return peers  # They belong to the cluster that has discovered their service.
     no_start_reason = f"{scheduled[0].name} has a schedule, which needs a permanent peer" if scheduled else None
-    return ensure_peer(peers, files, no_start_reason=no_start_reason)
+    needs_kubernetes = chosen_namespace() is not None or any(map(_names_pods, experiments))
+    return ensure_peer(peers, files, no_start_reason=no_start_reason, needs_kubernetes=needs_kubernetes)
+
+
+def _names_pods(experiment: Document) -> bool:
+    """Return whether an experiment has a namespace, or selects pods."""
+    spec = experiment.data["spec"]
+    sections = [spec, *(spec.get("steps") or ())]
+    has_pod_rule = any(section.get("targetPods") or section.get("targetServices") for section in sections)
+    return has_pod_rule or bool(experiment.data["metadata"].get("namespace"))
 
 
 def _result_parts(peers: str, output: str, tasks: Sequence[TaskView]) -> list[RenderableType]:

@@ -53,7 +53,7 @@ def command(strong: bool, wait: bool, node: str | None, peers: str, output: str)
             return status, status.with_reachability(await client.nodes())
         return _with_warnings_of(node, status), status.with_reachability([await client.node(node)])
 
-    call_own_peer = partial(call_peer, peers, request, warn_if_stale=False)
+    call_own_peer = partial(call_peer, peers, request, warn_if_stale=False, try_kubernetes=not wait)
     fallback = member_fallback()
     deadline = time.monotonic() + (_STARTUP_TIMEOUT_SECONDS if wait else 0)
     while True:

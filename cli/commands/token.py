@@ -89,14 +89,12 @@ def create(
         _create_join_token(lifetime, single_use, peers, output)
         return
     issued = call_peer(peers, lambda client: client.create_token(name, role, lifetime))
-    show(
-        output,
-        issued,
-        escape(issued.token),
-        "",
-        f"This token for the {role} {escape(name)} is shown only once: "
-        "store it where only its owner can read it, or use it with `raftchaos login HOST:PORT`.",
-    )
+    show(output, issued, escape(issued.token))
+    if output == "table":  # Standard output has only the token, so that it can be redirected to a file.
+        print_note(
+            f"This token for the {role} {name} is shown only once: "
+            "store it where only its owner can read it, or use it with `raftchaos login HOST:PORT`."
+        )
 
 
 def _create_join_token(lifetime: float | None, single_use: bool, peers: str, output: str) -> None:

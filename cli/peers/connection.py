@@ -15,6 +15,7 @@ lazy import asyncio
 
 import click
 
+from raftchaos.cli.options import chosen_namespace
 from raftchaos.cli.views.output import (
     PEERS_META_KEY,
     add_peer_option,
@@ -23,12 +24,13 @@ from raftchaos.cli.views.output import (
     sanitize,
     typed_command,
 )
-from raftchaos.common.errors import START_A_PEER, RaftchaosError
+from raftchaos.common.errors import START_A_PEER, RaftchaosError, Unreachable
 from raftchaos.common.hints import Hint, InspectWith, RunCommand
 from raftchaos.common.network.address import AUTO_PEER, DEFAULT_API, PEER_VARIABLE
 lazy from raftchaos.client.api_client import Client
-lazy from raftchaos.client.contexts import credentials_for
+lazy from raftchaos.client.contexts import KUBERNETES_PEER, credentials_for, find_kubernetes, may_try_kubernetes
 lazy from raftchaos.client.endpoints import Credentials
+lazy from raftchaos.client.kubernetes.kubectl import has_kubeconfig
 lazy from raftchaos.client.other_members import MemberFallback
 lazy from raftchaos.common.identity.unix_socket import find_socket
 lazy from raftchaos.peer.local.project import running_project_peer
@@ -43,6 +45,7 @@ def call_peer[T](
     *,
     warn_if_stale: bool = True,
     allow_fallback: bool = True,
+    try_kubernetes: bool = True,
 ) -> T:
     """Open a client for `peers`, run `request` with it in a new event loop, and return the result.
 
@@ -52,8 +55,9 @@ def call_peer[T](
         warn_if_stale: Whether to print a warning on stderr if the response may be out of date.
         allow_fallback: Whether to call the cluster of the most recent `raftchaos login` if no peer runs on this
             machine. See `raftchaos.client.contexts.credentials_for`.
+        try_kubernetes: Whether to call the cluster of the current Kubernetes context if there is no login either.
     """
-    peer_addresses, credentials = select_cluster(peers, allow_fallback=allow_fallback)
+    peer_addresses, credentials = select_cluster(peers, allow_fallback=allow_fallback, try_kubernetes=try_kubernetes)
     context = click.get_current_context(silent=True)
     if (
         context is not None
@@ -68,7 +72,7 @@ def call_peer[T](
         # Without this, a Ctrl-C that arrives just before the loop blocks would go unnoticed until the next event.
         if threading.current_thread() is threading.main_thread():
             asyncio.get_running_loop().add_signal_handler(signal.SIGURG, lambda: None)
-        async with Client(peer_addresses, credentials=credentials) as client:
+        async with Client(peer_addresses, credentials=credentials, namespace=chosen_namespace()) as client:
             response = await request(client)
             if client.stale and warn_if_stale:
                 print(f"this may be out of date: {client.stale}", file=sys.stderr, flush=True)
@@ -78,13 +82,30 @@ def call_peer[T](
         return asyncio.run(run_request())
     except RaftchaosError as error:
         if context is not None:
-            error.hint = _hint_in_context(error, context, peers)
+            error.hint = _hint_in_context(error, context, peers, has_gateway=bool(credentials and credentials.gateway))
+        if isinstance(error, Unreachable) and allow_fallback and try_kubernetes:
+            _add_what_was_tried(error, peers, credentials)
         raise
 
 
-def select_cluster(peers: str, *, allow_fallback: bool = True) -> tuple[list[str], Credentials | None]:
+def select_cluster(
+    peers: str, *, allow_fallback: bool = True, try_kubernetes: bool = True
+) -> tuple[list[str], Credentials | None]:
     """Return the addresses and the credentials that a value of `--peer` selects, as `credentials_for` explains."""
-    return credentials_for(peers, find_project_peer, allow_fallback=allow_fallback)
+    return credentials_for(peers, find_project_peer, allow_fallback=allow_fallback, try_kubernetes=try_kubernetes)
+
+
+def kubernetes_failure(peers: str) -> RaftchaosError | None:
+    """Return the reason why the current Kubernetes context is not used, if it would have been next."""
+    gateway = find_kubernetes() if may_try_kubernetes(peers, find_project_peer) else None
+    return gateway if isinstance(gateway, RaftchaosError) else None
+
+
+def _add_what_was_tried(error: Unreachable, peers: str, credentials: Credentials | None) -> None:
+    if credentials is not None and credentials.gateway is not None:
+        error.message = f"through {credentials.gateway.name}, {error.message}"
+    elif credentials is None and (failure := kubernetes_failure(peers)):
+        error.message = f"{error.message}; {failure.message} ({failure.hint})"
 
 
 def find_project_peer() -> str | None:
@@ -113,8 +134,17 @@ def remote_addresses(peers: str) -> list[str]:
 
 def name_remote_cluster(peers: str) -> None:
     """Say which cluster is about to get faults, unless it is that of the user's peer on this machine."""
-    if addresses := remote_addresses(peers):
+    if not name_kubernetes_context(peers) and (addresses := remote_addresses(peers)):
         print_note(sanitize(f"Using the cluster at {', '.join(addresses)}."))
+
+
+def name_kubernetes_context(peers: str) -> bool:
+    """Say which Kubernetes context `peers` selects, and return whether there is one."""
+    _, credentials = select_cluster(peers)
+    if credentials is None or credentials.gateway is None:
+        return False
+    print_note(sanitize(f"Using {credentials.gateway.name}."))
+    return True
 
 
 def _is_implied(context: click.Context, peers: str) -> bool:
@@ -122,9 +152,11 @@ def _is_implied(context: click.Context, peers: str) -> bool:
     return peers == DEFAULT_API and context.params.get("peers") == AUTO_PEER
 
 
-def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) -> Hint:
+def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str, *, has_gateway: bool) -> Hint:
     """Return the error's hint, adapted to the user's `--peer` and to any peer configuration in `./chaos`."""
     hint = error.hint
+    if hint == START_A_PEER and has_gateway:
+        return RunCommand("check that the peers run", "kubectl -n raftchaos get pods")
     # "meant" is the address of a peer that runs on this machine on another port. The user probably meant that peer.
     if local_peer := error.details.get("meant"):
         return RunCommand(str(hint), _command_for_peer(context, local_peer, peers))
@@ -154,7 +186,7 @@ def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str) 
 def _login_hint(peers: str) -> str | None:
     """Return how to go on if the command was for a cluster that the user has logged in to, which no new peer helps."""
     try:
-        addresses, credentials = select_cluster(peers)
+        addresses, credentials = select_cluster(peers, try_kubernetes=False)
     except RaftchaosError:  # The error that is being explained matters more.
         return None
     if credentials is None or not (credentials.token or credentials.certificate):
@@ -162,6 +194,7 @@ def _login_hint(peers: str) -> str | None:
     return (
         "check that the cluster's peers run. If it was restored or has a new CA, get a new token, and run "
         f"`raftchaos login {addresses[0]}`"
+        + (f". For your current Kubernetes context, add --peer {KUBERNETES_PEER}" if has_kubeconfig() else "")
     )
 
 

@@ -10,8 +10,8 @@ from pathlib import Path
 
 import click
 
-from raftchaos.cli.peers.connection import call_peer, remote_addresses
-from raftchaos.client.contexts import TOKEN_VARIABLE, read_contexts
+from raftchaos.cli.peers.connection import call_peer, find_project_peer, remote_addresses
+from raftchaos.client.contexts import TOKEN_VARIABLE, may_try_kubernetes, read_contexts
 from raftchaos.common.errors import Refused
 from raftchaos.common.network.address import DEFAULT_API, is_peer_named
 from raftchaos.peer.local.background_peer import Caller, PeerPlan, find_or_start
@@ -20,7 +20,12 @@ lazy from raftchaos.node.config import PeerSettings
 
 
 def ensure_peer(
-    peers: str, files: Sequence[Path], *, no_start_reason: str | None = None, for_capture: bool = False
+    peers: str,
+    files: Sequence[Path],
+    *,
+    no_start_reason: str | None = None,
+    for_capture: bool = False,
+    needs_kubernetes: bool = False,
 ) -> str:
     """Return the API addresses to call, starting a local peer if necessary.
 
@@ -32,6 +37,8 @@ def ensure_peer(
         files: The experiment files, if any. The peer's configuration file is searched for near the first one.
         no_start_reason: If given, starting a peer is forbidden, and this text gives the reason in the error.
         for_capture: Whether a captured command follows, which is not pointed at the addresses of proxies.
+        needs_kubernetes: Whether the experiments are for pods. Only then does the current Kubernetes context count as
+            a login, so that an experiment for this machine does not go to a cluster unasked.
 
     Raises:
         RaftchaosError: The running peer does not match the configuration, or no peer can be started.
@@ -41,6 +48,8 @@ def ensure_peer(
     plan = PeerPlan.read(files)
     if plan.config is None and read_contexts():
         _check_login_is_meant(peers, files)
+        return peers
+    if plan.config is None and needs_kubernetes and may_try_kubernetes(peers, find_project_peer):
         return peers
     caller = Caller(
         list_proxies=lambda address: call_peer(address, lambda client: client.proxies()),

@@ -1,9 +1,10 @@
 """Authentication and role-based authorization of API requests.
 
 `Guard` wraps every handler. It identifies the caller by a bearer token, by a TLS client certificate, or, on the Unix
-socket, by the OS user of the connecting process. It then checks the caller's role, and rejects addresses with too many
-failed authentications. It also protects against cross-site requests and DNS rebinding. Finally, it runs the handler
-through a *fair queue*, which shares the CPU time among callers.
+socket, by the OS user of the connecting process. It then checks the caller's role, which for a Kubernetes user may hold
+in only one namespace (see `scope`), and rejects addresses with too many failed authentications. It also protects
+against cross-site requests and DNS rebinding. Finally, it runs the handler through a *fair queue*, which shares the CPU
+time among callers.
 """
 
 import ipaddress
@@ -12,21 +13,32 @@ import pwd
 from collections.abc import Awaitable, Callable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from functools import cache, lru_cache
-from typing import Any, Final
+from typing import Any, Final, NoReturn
 from urllib.parse import urlsplit
 
 from aiohttp import web
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from raftchaos.api.interface import PeerServices
+from raftchaos.api.scope import SCOPE, NamespaceScope, RouteRights, authorize_user, chosen_scope
 from raftchaos.api.token_replacement import TokenReplacement
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.common import limits
 from raftchaos.common.counters.rolling_counter import PerMinuteCounter
 from raftchaos.common.errors import Forbidden, TooManyFailures, Unauthenticated
 from raftchaos.common.http_server.fair_queue import CpuBudget
-from raftchaos.common.identity.callers import CALLER, CERTIFICATE, INSECURE, SERVICE_ACCOUNT, SOCKET, TOKEN, Caller
+from raftchaos.common.identity.callers import (
+    CALLER,
+    CERTIFICATE,
+    INSECURE,
+    KUBERNETES,
+    SERVICE_ACCOUNT,
+    SOCKET,
+    TOKEN,
+    Caller,
+)
 from raftchaos.common.identity.certificates import public_key_digest
+from raftchaos.common.identity.kubernetes_login import LOGIN_PREFIX
 from raftchaos.common.identity.roles import Role
 from raftchaos.common.identity.subjects import PEER, peer_mismatch, subject_of
 from raftchaos.common.identity.tokens import API_PREFIX, parse_api_token, verify_secret
@@ -60,9 +72,9 @@ def has_valid_credentials(caller: Caller, state: ClusterState, clock: Clock) -> 
     """Return whether the caller's credentials are still valid.
 
     A token must be neither revoked nor expired. A calling peer must still be a member of the cluster. Only
-    Kubernetes can confirm a service account, so its review counts for one response, and not for a stream.
+    Kubernetes can confirm a service account or a user, so its review counts for one response, and not for a stream.
     """
-    if caller.auth_method == SERVICE_ACCOUNT:
+    if caller.auth_method in (SERVICE_ACCOUNT, KUBERNETES):
         return False
     if caller.token:
         token = state.access.tokens.get(caller.token)
@@ -145,11 +157,15 @@ class Guard:
         self._hosts = policy.hosts | {services.name}
         self._networks = [ipaddress.ip_network(text, strict=False) for text in policy.metrics_allow]
 
-    def protect(self, role: Role, handler: Handler, *, allows_metrics_scrapers: bool = False) -> Handler:
+    def protect(
+        self, role: Role, handler: Handler, *, allows_metrics_scrapers: bool = False, is_namespaced: bool = False
+    ) -> Handler:
         """Return a handler that admits only callers with at least the given role.
 
         With `allows_metrics_scrapers`, it also admits any request from the networks in `ListenerPolicy.metrics_allow`.
+        With `is_namespaced`, the handler promises to keep to `SCOPE`, and the role is needed only in that namespace.
         """
+        rights = RouteRights(role, is_namespaced)
 
         async def protected_handler(request: web.Request) -> web.StreamResponse:
             hosts = self._hosts
@@ -158,17 +174,18 @@ class Guard:
             if allows_metrics_scrapers and self._presents_token(request):
                 hosts = hosts | {_host_of(f"//{request.headers.get('Host', '')}")}
             check_same_origin(request, hosts)
-            caller = await self._authenticate(request, role)
+            caller, scope = await self._admit(request, rights)
             if caller is not None:
                 self._on_authenticated(request, caller.key)
             needs_no_credentials = role is Role.OPEN or (allows_metrics_scrapers and self._may_scrape(request))
             if not needs_no_credentials:
                 self._check_role(request, caller, role)
             context_token = CALLER.set(caller)
+            scope_token = SCOPE.set(scope)
             try:
                 if caller is not None and caller.token:
                     self._token_replacement.note_use(caller.token)
-                skips_queue = role is Role.OPEN if caller is None else _skips_fair_queue(request, caller)
+                skips_queue = role is Role.OPEN if caller is None else _skips_fair_queue(request, caller, scope)
                 if skips_queue:
                     return await handler(request)
                 queue_key = caller.key if caller else (request.remote or "")
@@ -179,6 +196,7 @@ class Guard:
                     self._reject((request.remote or "")[: limits.MAX_CALLER_LENGTH], error)
                 raise
             finally:
+                SCOPE.reset(scope_token)
                 CALLER.reset(context_token)
 
         return protected_handler
@@ -189,6 +207,19 @@ class Guard:
         """Return whether a token alone decides who the caller is."""
         checks_tokens = not (self._policy.local or self._policy.insecure)
         return checks_tokens and bool(request.headers.get("Authorization", "").split())
+
+    async def _admit(self, request: web.Request, rights: RouteRights) -> tuple[Caller | None, NamespaceScope | None]:
+        """Return the caller, if the request has credentials, and the namespace to which the request is limited."""
+        users = self._services.kubernetes_users
+        scheme, _, secret = request.headers.get("Authorization", "").partition(" ")
+        is_login = scheme.lower() == "bearer" and secret.startswith(LOGIN_PREFIX) and self._presents_token(request)
+        if users is None or not is_login:
+            return await self._authenticate(request, rights.role), chosen_scope(request, rights)
+        try:
+            user = await users.identify(secret)
+        except Unauthenticated as error:
+            self._reject((request.remote or "")[: limits.MAX_CALLER_LENGTH], error)
+        return await authorize_user(users, user, request, rights)
 
     async def _authenticate(self, request: web.Request, role: Role) -> Caller | None:
         """Return the caller, or None if the request has no credentials. Raise Unauthenticated if they are invalid."""
@@ -279,7 +310,7 @@ class Guard:
         elif not caller.allows(role):
             raise Forbidden(f"{caller.name} has the role {caller.role}; this request requires {role}")
 
-    def _reject(self, address: str, error: Unauthenticated) -> None:
+    def _reject(self, address: str, error: Unauthenticated) -> NoReturn:
         """Count a failed authentication and raise `error`, or TooManyFailures if the address is over its limit."""
         if self._failures.record(address, self._clock.boot()) >= _MAX_FAILURES_PER_MINUTE:
             raise TooManyFailures(
@@ -295,17 +326,18 @@ class Guard:
         return any(address in network for network in self._networks)
 
 
-def _skips_fair_queue(request: web.Request, caller: Caller) -> bool:
+def _skips_fair_queue(request: web.Request, caller: Caller, scope: NamespaceScope | None) -> bool:
     """Return whether the request bypasses the fair queue.
 
     Callers with at least the operator role bypass the queue. Throttling them would protect nothing, since they could
-    stop all experiments anyway.
+    stop all experiments anyway. That does not hold for the operator of a single namespace.
 
     Other peers act as admins, but their reads are still queued. A peer reads on behalf of its own callers, and such a
     caller may have sent the same request to every peer.
     """
     is_read_by_peer = caller.auth_method == CERTIFICATE and request.method == "GET"
-    return caller.allows(Role.OPERATOR) and not is_read_by_peer
+    is_tenant = scope is not None and scope.tenant is not None
+    return caller.allows(Role.OPERATOR) and not (is_read_by_peer or is_tenant)
 
 
 _is_address = lru_cache(_HOST_CACHE_SIZE)(is_ip_address)

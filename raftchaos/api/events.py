@@ -10,6 +10,7 @@ same Raft log, so an event has the same id at every peer.
 
 import asyncio
 import json
+import math
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from functools import partial
@@ -23,7 +24,7 @@ from raftchaos.api.interface import LAST_EVENT_NUMBER, EventGap, EventId
 from raftchaos.cluster.state_machine.events import EventLog
 from raftchaos.common import limits
 from raftchaos.common.events import Event
-from raftchaos.common.identity.callers import CALLER, caller_queue_class
+from raftchaos.common.identity.callers import CALLER, KUBERNETES, caller_queue_class
 from raftchaos.common.network.sse import ServerSentEvent, encode, heartbeat
 from raftchaos.verdicts.wording.event_text import with_reason_text
 
@@ -31,6 +32,8 @@ MAX_EVENT_STREAMS: Final = 64
 """The maximum number of open server-sent event streams of one peer."""
 IDLE_CHECK_INTERVAL_SECONDS = 1.0
 """The interval at which an idle stream checks that its client is still connected and authorized."""
+REVIEWED_STREAM_SECONDS: Final = 30.0
+"""The stream of a Kubernetes user ends after this time. The client resumes it, which has the rights checked again."""
 
 
 class EventFeed:
@@ -133,6 +136,8 @@ async def _stream_chunks(
     caller = CALLER.get()
     loop = asyncio.get_running_loop()
     last_write_at = loop.time()
+    is_reviewed = caller is not None and caller.auth_method == KUBERNETES
+    reviewed_until = loop.time() + REVIEWED_STREAM_SECONDS if is_reviewed else -math.inf
     closing = asyncio.ensure_future(context.closing.wait())
     next_event: asyncio.Future[Event | EventGap] | None = None
     try:
@@ -143,7 +148,8 @@ async def _stream_chunks(
             await asyncio.wait(futures, timeout=IDLE_CHECK_INTERVAL_SECONDS, return_when=asyncio.FIRST_COMPLETED)
             if closing.done():
                 return
-            if caller is not None and not has_valid_credentials(caller, context.services.state, context.clock):
+            is_due = loop.time() >= reviewed_until
+            if is_due and caller and not has_valid_credentials(caller, context.services.state, context.clock):
                 return
             if next_event.done():
                 try:

@@ -36,6 +36,8 @@ from raftchaos.cluster.state_machine.commands import Command
 from raftchaos.common.errors import UsageError
 from raftchaos.common.events import Event
 from raftchaos.common.identity.callers import Caller
+from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.common.identity.roles import Role
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.results.inventory import NodeInventory
 from raftchaos.faults.results.observed_faults import ObservedFault
@@ -202,6 +204,18 @@ class ServiceAccountServices(Protocol):
         ...
 
 
+class KubernetesUserServices(Protocol):
+    """The identities and rights of people who log in with their kubeconfig. Both methods may raise `Busy`."""
+
+    async def identify(self, secret: str) -> Impersonation:
+        """Return the user who has logged in with a secret. Raises `Unauthenticated`."""
+        ...
+
+    async def role_of(self, user: Impersonation, namespace: str | None) -> Role | None:
+        """Return a user's role in a namespace or, for None, in the whole cluster."""
+        ...
+
+
 class TemporaryProxyServices(Protocol):
     """The proxies that exist only for as long as their *owner*, a client on this machine, renews them."""
 
@@ -350,6 +364,11 @@ class PeerServices(Protocol):
     @property
     def service_accounts(self) -> ServiceAccountServices | None:
         """The authentication of pods, or None unless this is a voter with `--kubernetes-auth`."""
+        ...
+
+    @property
+    def kubernetes_users(self) -> KubernetesUserServices | None:
+        """The authentication of people, or None unless this is a voter with `--kubernetes-auth`."""
         ...
 
     @property

@@ -7,9 +7,9 @@ from aiohttp import web
 
 from raftchaos.cluster.admission.admission import task_id_problem
 from raftchaos.common import limits
-from raftchaos.common.errors import UsageError
+from raftchaos.common.errors import Forbidden, UsageError
 from raftchaos.common.http_server.bodies import read_body
-from raftchaos.common.identity.callers import CALLER
+from raftchaos.common.identity.callers import CALLER, KUBERNETES
 from raftchaos.common.schema.api_body import ApiRequestBody
 from raftchaos.common.schema.errors import format_value, spelling_hint
 
@@ -27,9 +27,14 @@ async def parse_body[B: ApiRequestBody](
 
     Raises:
         UsageError: The body is not valid JSON for that type.
+        Forbidden: A Kubernetes user claims to act for somebody.
         RaftchaosError: The body could not be read, for example because it is too large.
     """
-    return decode_body(await read_json_body(request, max_bytes), body_type)
+    body = decode_body(await read_json_body(request, max_bytes), body_type)
+    caller = CALLER.get()
+    if caller is not None and caller.auth_method == KUBERNETES and getattr(body, "impersonation", None) is not None:
+        raise Forbidden(f"{caller.name} may not act on behalf of another user", hint="leave out `impersonation`")
+    return body
 
 
 async def read_json_body(request: web.Request, max_bytes: int = limits.MAX_HTTP_BODY_BYTES) -> bytes:

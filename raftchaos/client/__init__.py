@@ -4,6 +4,7 @@
   `discovery`, `temporary_proxies` and `access`, on top of `base`.
 - `transport` fails over between peers, `endpoints` chooses how to reach one, and `http` sends the request.
 - `contexts` has the stored logins, and chooses the cluster that a command means.
+- `kubernetes` reaches the peers in a Kubernetes cluster with the user's kubeconfig.
 - `other_members` calls the rest of a cluster while the peer of this machine is down.
 - `active_faults` asks several nodes for their faults.
 - `slow_nodes` repeats a request that a busy node could not answer in time.

@@ -84,6 +84,7 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, SuiteCalls, 
             busy machine needs them to load its validator.
         credentials: The identity of the caller, such as `Credentials.of(TOKEN)`. Without credentials, the client uses
             the Unix socket of a peer that runs on this machine as the same OS user.
+        namespace: The Kubernetes namespace to which tasks, suites and discovery are limited.
     """
 
     def __init__(
@@ -93,8 +94,9 @@ class Client(TaskCalls, AccessCalls, AnalyticsCalls, ScheduleCalls, SuiteCalls, 
         timeout: float = 10.0,
         validation_timeout: float = limits.VALIDATION_TIMEOUT,
         credentials: Credentials | None = None,
+        namespace: str | None = None,
     ) -> None:
-        super().__init__(Transport(peers, timeout, credentials), validation_timeout)
+        super().__init__(Transport(peers, timeout, credentials, namespace), validation_timeout)
         self._last_relayed_at = -math.inf
 
     async def __aenter__(self) -> Client:

@@ -3,6 +3,7 @@
 A *context* is a `Login` stored under a name, as in kubectl. `credentials_for` chooses the credentials for a command.
 """
 
+import functools
 import itertools
 import json
 import os
@@ -13,14 +14,18 @@ from typing import Any
 from msgspec import Struct
 from msgspec.structs import asdict
 
-from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, Unreachable, UsageError
+from raftchaos.common.errors import DataCorrupt, HostEnvironmentError, RaftchaosError, Unreachable, UsageError
 from raftchaos.common.network.address import AUTO_PEER, HTTP_PREFIX, PEER_VARIABLE, is_peer_named, parse_peers
 from raftchaos.common.system.files import absolute_path, write_atomically
 lazy from raftchaos.client.endpoints import Credentials
+lazy from raftchaos.client.kubernetes.gateway import KubernetesGateway
+lazy from raftchaos.client.kubernetes.kubectl import Kubectl, has_kubeconfig
 lazy from raftchaos.common.identity.private_files import check_private_file
 lazy from raftchaos.common.identity.unix_socket import choose_peer, find_socket, killed_machine_peer, local_peers
 
 TOKEN_VARIABLE = "RAFTCHAOS_TOKEN"
+KUBERNETES_PEER = "kubernetes"
+"""The value of `--peer` that selects the current context of the kubeconfig."""
 _PEM_END = "-----END CERTIFICATE-----"
 
 
@@ -112,6 +117,34 @@ def require_addresses(peers: str) -> list[str]:
     return parsed
 
 
+def kubernetes_login_folder() -> Path | None:
+    """Return the folder of the logins with a kubeconfig, or None if the user has no home directory."""
+    try:
+        return contexts_file().with_name("kubernetes")
+    except HostEnvironmentError:
+        return None
+
+
+@functools.cache
+def find_kubernetes() -> KubernetesGateway | RaftchaosError:
+    """Return the gateway of the kubeconfig's current context, or the reason why there is none. This asks only once."""
+    subject = "the kubeconfig"
+    try:
+        kubectl = Kubectl.of_current_context()
+        subject = f"the Kubernetes context {kubectl.context}"
+        return KubernetesGateway(kubectl, kubernetes_login_folder())
+    except RaftchaosError as error:
+        error.message = f"{subject} cannot be used: {error.message}"
+        return error
+
+
+def may_try_kubernetes(peer_option: str, find_project_peer: ProjectPeerFinder) -> bool:
+    """Return whether the user has a kubeconfig, and nothing else that says which cluster a command means."""
+    if peer_option != AUTO_PEER or os.environ.get(TOKEN_VARIABLE) or read_contexts():
+        return False
+    return has_kubeconfig() and find_socket(local_address(find_project_peer)) is None and not killed_machine_peer()
+
+
 type ProjectPeerFinder = Callable[[], str | None]
 """Returns the address of the current project's peer, or None if that is not running."""
 
@@ -125,7 +158,7 @@ def local_address(find_project_peer: ProjectPeerFinder) -> str:
 
 
 def credentials_for(
-    peer_option: str, find_project_peer: ProjectPeerFinder, *, allow_fallback: bool = True
+    peer_option: str, find_project_peer: ProjectPeerFinder, *, allow_fallback: bool = True, try_kubernetes: bool = True
 ) -> tuple[list[str], Credentials | None]:
     """Return the addresses to call and the credentials to use, given the value of `--peer`.
 
@@ -137,6 +170,8 @@ def credentials_for(
     3. The identity of the local OS user, if a peer runs on this machine. The returned credentials are then None.
     4. The most recent login, if `--peer` was not given, no peer runs on this machine, and `allow_fallback` is
        true. The addresses of that login are returned.
+    5. Without any login, the current context of the kubeconfig, if `try_kubernetes` is true too, and the user can log
+       in to raftchaos there. `--peer kubernetes` selects it in any case.
 
     Without `--peer`, the address is that of the user's running peer, wherever it listens. If `allow_fallback` is true,
     the other addresses of its login follow.
@@ -145,8 +180,16 @@ def credentials_for(
         UsageError: The user runs several peers, and it is unclear which one is meant.
         Unreachable: Case 4 applies, but the peer on this machine was killed. Falling back would be unsafe: the user may
             mean the local cluster, and the login may be for another one.
+        RaftchaosError: `--peer kubernetes` was given, but the context cannot be used.
     """
     may_fall_back = allow_fallback and peer_option == AUTO_PEER
+    is_kubernetes_named = peer_option == KUBERNETES_PEER
+    if is_kubernetes_named or (may_fall_back and try_kubernetes and may_try_kubernetes(peer_option, find_project_peer)):
+        gateway = find_kubernetes()
+        if not isinstance(gateway, RaftchaosError):
+            return gateway.addresses, Credentials(gateway=gateway)
+        if is_kubernetes_named:
+            raise gateway
     token = os.environ.get(TOKEN_VARIABLE, "")
     logins = read_contexts()
     peers = require_addresses(peer_option) if is_peer_named(peer_option) else [local_address(find_project_peer)]

@@ -8,9 +8,9 @@ import asyncio
 import contextlib
 import ssl
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple, Protocol
 
 from msgspec import Struct
 
@@ -19,6 +19,7 @@ from raftchaos.common.identity.unix_socket import find_socket, local_peers, usag
 from raftchaos.common.identity.usage_lock import UsageLock
 from raftchaos.common.network.address import is_loopback, parse_address
 from raftchaos.common.network.blocking_http import HttpEndpoint
+from raftchaos.common.system.threads import DedicatedThread
 lazy from raftchaos.common.identity.joining import fetch_pinned_ca
 lazy from raftchaos.common.identity.tls import client_context
 lazy from raftchaos.common.identity.tokens import parse_api_token
@@ -31,6 +32,35 @@ class NotSentError(RaftchaosError):
 
     # The error is reported with the same code as `Unreachable`.
     spec = Unreachable.spec
+
+
+class Passage(NamedTuple):
+    """The present way to a peer through a `Gateway`."""
+
+    address: str
+    """The `HOST:PORT` that leads to the peer."""
+    authorities: str
+    headers: Mapping[str, str]
+    """The headers that authenticate the caller."""
+
+
+class Gateway(Protocol):
+    """An intermediary that leads to peers which the client cannot reach directly, and that has its credentials."""
+
+    name: str
+    """A noun phrase for messages."""
+
+    def reaches(self, address: str) -> bool:
+        """Return whether the gateway can lead to the peer that advertises an address."""
+        ...
+
+    def open(self, address: str) -> Passage:
+        """Return the way to a peer. This may block for some seconds. Raises `NotSentError`."""
+        ...
+
+    def repair(self, address: str, passage: Passage, error: RaftchaosError) -> None:
+        """Take note that a request had no effect because of an error, so that `open` replaces what has failed."""
+        ...
 
 
 class Credentials(Struct, frozen=True):
@@ -51,10 +81,14 @@ class Credentials(Struct, frozen=True):
     """Whether to use plain HTTP and trust any server, for peers that run with `--insecure`."""
     source: Callable[[], Awaitable[Credentials]] | None = None
     """For credentials that are renewed, the function that returns the current ones before each request."""
+    gateway: Gateway | None = None
+    """If set, all connections go through it, and the settings above do not apply."""
 
     def __repr__(self) -> str:
         if self.token:
             return "Credentials(a token)"  # The token is a secret.
+        if self.gateway is not None:
+            return f"Credentials({self.gateway.name})"
         return f"Credentials({self.certificate or self.socket or 'a context'})"
 
     @classmethod
@@ -67,7 +101,7 @@ class Credentials(Struct, frozen=True):
             UsageError: The text is not a token. The message does not quote it, since it may be a secret.
         """
         token, _, fingerprint = text.strip().partition("@")
-        if token and parse_api_token(token) is None:
+        if token and (parse_api_token(token) is None or len(fingerprint.split()) > 1):
             raise UsageError(
                 "the given value is not an API token (it is not shown because it may be a secret)",
                 hint="give the complete token on one line, as `raftchaos token create` printed it",
@@ -83,11 +117,21 @@ class EndpointResolver:
         self._tls: ssl.SSLContext | None = None
         self._tls_authorities = ""  # The `Credentials.authorities` for which `_tls` was created.
         self._usage_locks: dict[Path, UsageLock] = {}
+        self.gateway = None if credentials is None else credentials.gateway
+        self._passages: dict[str, Passage] = {}  # The latest to each address.
 
     @property
     def has_renewed_credentials(self) -> bool:
         """Whether the credentials change, so that a result of `resolve` is good for only one request."""
-        return self._credentials is not None and self._credentials.source is not None
+        return self.gateway is not None or (self._credentials is not None and self._credentials.source is not None)
+
+    def repair(self, address: str, error: RaftchaosError) -> bool:
+        """Report an error that has kept a request from having an effect. Return whether a new attempt may avoid it."""
+        passage = self._passages.pop(address, None)
+        if self.gateway is None or passage is None:
+            return False
+        self.gateway.repair(address, passage, error)
+        return True
 
     def close(self) -> None:
         """Let the temporary peers that this client has called stop."""
@@ -112,6 +156,12 @@ class EndpointResolver:
             NotSentError: The peer cannot be reached with these credentials.
             Refused: The peer belongs to another cluster.
         """
+        if self.gateway is not None:
+            self._passages.pop(address, None)
+            passage = await DedicatedThread("the gateway").run(self.gateway.open, address)
+            self._passages[address] = passage
+            tls = await self._tls_context(address, Credentials(authorities=passage.authorities))
+            return HttpEndpoint(passage.address, tls=tls), dict(passage.headers)
         credentials = self._credentials
         if credentials is not None and credentials.source is not None:
             credentials = await credentials.source()

@@ -186,7 +186,10 @@ class MemberFallback(NamedTuple):
         If the call went to a running peer or to a login, the user means that cluster. An old data directory of another
         one must not lead to a report that the faults are reverted.
         """
-        addresses = set(credentials_for(peers, self.find_project_peer)[0])
+        called_peers, credentials = credentials_for(peers, self.find_project_peer)
+        if credentials is not None and credentials.gateway is not None:
+            return None
+        addresses = set(called_peers)
         running_addresses = addresses & {peer.address for peer in unix_socket.local_peers() if not peer.is_temporary}
         login = next((login for login in read_contexts().values() if addresses.intersection(login.peers)), None)
 

@@ -26,9 +26,11 @@ from raftchaos.common.errors import (
     NotFound,
     OutcomeUnknown,
     RaftchaosError,
+    Unauthenticated,
     Unreachable,
     error_from_problem,
 )
+from raftchaos.common.identity.kubernetes_login import NAMESPACE_HEADER
 from raftchaos.common.identity.unix_socket import choose_peer, local_peers
 from raftchaos.common.network.address import HTTP_PREFIX, parse_peers
 from raftchaos.common.network.blocking_http import EmptyResponseError, HttpEndpoint
@@ -87,7 +89,9 @@ class RelayedResponse(Struct, frozen=True):
 class Transport:
     """Sends requests to the peers of one cluster. It fails over and retries only when that is safe."""
 
-    def __init__(self, peers: Iterable[str], timeout: float, credentials: Credentials | None = None) -> None:
+    def __init__(
+        self, peers: Iterable[str], timeout: float, credentials: Credentials | None = None, namespace: str | None = None
+    ) -> None:
         address_lists = [peers] if isinstance(peers, str) else peers  # Iterating over a str would yield its letters.
         if credentials is None and any(address_list.startswith(HTTP_PREFIX) for address_list in address_lists):
             credentials = Credentials(insecure=True)
@@ -99,6 +103,7 @@ class Transport:
         self.stale_reason = ""
         """The reason why the latest response may be out of date, or "" if it is current."""
         self._endpoints = EndpointResolver(credentials)
+        self._scope_headers = {} if namespace is None else {NAMESPACE_HEADER: namespace}
         self._pool = ConnectionPool()
         self._resolved: dict[str, tuple[HttpEndpoint, Mapping[str, str]]] = {}  # By address.
         self._preferred_index = 0
@@ -150,10 +155,12 @@ class Transport:
         loop = asyncio.get_running_loop()
         deadline = loop.time() + (self.timeout if timeout is None else timeout)
         may_have_applied = False
+        # Opening a passage to a dead peer can take all the time, which must not spoil the attempts at the others.
+        min_timeout = _MIN_ATTEMPT_SECONDS if self._endpoints.gateway is None else ATTEMPT_TIMEOUT_SECONDS
         while True:
             failures: dict[str, RaftchaosError] = {}
             for peer_index, address in self._candidates(peer):
-                timeout_for_peer = min(attempt_timeout, max(deadline - loop.time(), _MIN_ATTEMPT_SECONDS))
+                timeout_for_peer = min(attempt_timeout, max(deadline - loop.time(), min_timeout))
                 try:
                     response = await self._attempt(address, request, timeout_for_peer)
                 except (NotSentError, ResponseLostError, NoQuorum, Busy, OutcomeUnknown) as error:
@@ -190,10 +197,18 @@ class Transport:
         return [(index, self.peers[index]) for index in indexes]
 
     async def _attempt(self, address: str, request: ApiRequest, timeout: float) -> Any:
+        try:
+            return await self._send(address, request, timeout)
+        except (NotSentError, Unauthenticated) as error:
+            if not self._endpoints.repair(address, error):
+                raise
+        return await self._send(address, request, timeout)
+
+    async def _send(self, address: str, request: ApiRequest, timeout: float) -> Any:
         target = request.path + (f"?{urlencode(request.params)}" if request.params else "")
-        deadline = asyncio.get_running_loop().time() + timeout
         with _translate_errors(address):
             endpoint, headers = await self._resolve(address)
+            deadline = asyncio.get_running_loop().time() + timeout
             if request.body is not None:
                 headers = {**headers, "Content-Type": "application/json"}
             async with (
@@ -221,12 +236,15 @@ class Transport:
             endpoint, headers = self._resolved[address]
             if self._pool.has_idle_connection(endpoint):
                 return endpoint, headers
-        self._resolved[address] = await self._endpoints.resolve(address)
+        endpoint, headers = await self._endpoints.resolve(address)
+        self._resolved[address] = endpoint, headers | self._scope_headers
         return self._resolved[address]
 
     def add_peers(self, peers: Iterable[str]) -> None:
-        """Add peers to fail over to."""
-        self.peers = list(dict.fromkeys([*self.peers, *peers]))
+        """Add peers to fail over to, except those that the gateway does not reach."""
+        gateway = self._endpoints.gateway
+        reachable_peers = peers if gateway is None else filter(gateway.reaches, peers)
+        self.peers = list(dict.fromkeys([*self.peers, *reachable_peers]))
 
     async def stream(self, task: str | None, after: str | None) -> AsyncGenerator[ServerSentEvent]:
         """Yield the server-sent events of one connection to the preferred peer.
@@ -238,8 +256,9 @@ class Transport:
         address = self.preferred_peer
         headers = {"Accept": "text/event-stream"} | ({} if after is None else {"Last-Event-ID": after})
         target = f"{PREFIX}/events" + ("" if task is None else f"?{urlencode({'task': task})}")
+        headers |= self._scope_headers
         decoder = Decoder()
-        with _translate_errors(address):
+        with self._repairing(address), _translate_errors(address):
             async with AsyncExitStack() as stack:
                 async with asyncio.timeout(ATTEMPT_TIMEOUT_SECONDS):
                     endpoint, auth_headers = await self._endpoints.resolve(address)
@@ -258,6 +277,16 @@ class Transport:
                     for message in decoder.feed(chunk):
                         yield message
                     yield ServerSentEvent("", "", decoder.last_event_id)
+
+    @contextmanager
+    def _repairing(self, address: str) -> Iterator[None]:
+        """Raise an error that the next attempt may avoid as NotSentError, after which a stream is resumed."""
+        try:
+            yield
+        except (NotSentError, Unauthenticated) as error:
+            if self._endpoints.repair(address, error):
+                raise NotSentError(error.message, hint=error.hint) from error
+            raise
 
     def _record_envelope(self, response: Any) -> Any:
         """Remember the Raft index of a response and whether it may be stale, and return the response."""

@@ -38,6 +38,7 @@ from raftchaos.node.health.reports import HealthReports
 from raftchaos.node.health.score import NodeHealth
 from raftchaos.node.joining.peer_replica import PeerReplica
 from raftchaos.node.kubernetes.account_review import AccountReviewer
+from raftchaos.node.kubernetes.user_review import UserReviewer
 from raftchaos.node.objectives.collector import Collector
 from raftchaos.node.observation.analytics_feed import AnalyticsFeed
 from raftchaos.node.observation.public_traffic import PublicTraffic
@@ -95,6 +96,7 @@ class PeerBackend:
     discovery: Discovery
     service_mapper: ServiceMapper
     service_accounts: AccountReviewer | None
+    kubernetes_users: UserReviewer | None
 
     def __post_init__(self) -> None:
         # The following members of `PeerServices` need no wrapper method. `SingleFlight` lets concurrent callers share

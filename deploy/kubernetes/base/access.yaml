@@ -38,6 +38,8 @@ metadata: {name: raftchaos-token-reviews}
 rules:
   # Ask which pod a token belongs to.
   - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
+  # Read who has logged in with a kubeconfig.
+  - {apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [get]}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
@@ -45,3 +47,23 @@ metadata: {name: raftchaos-token-reviews}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: raftchaos-token-reviews}
 subjects:
   - {kind: ServiceAccount, name: raftchaos, namespace: raftchaos}
+---
+# Lets a person use the command line and the console with a kubeconfig. What they may then do follows from users.yaml.
+#   kubectl create clusterrolebinding NAME --clusterrole=raftchaos-login --group=GROUP
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata: {name: raftchaos-login}
+rules:
+  # Have the API server record who they are. Nothing is ever signed.
+  - {apiGroups: [certificates.k8s.io], resources: [certificatesigningrequests], verbs: [create]}
+  # Learn which CA the peers have.
+  - {apiGroups: [""], resources: [configmaps], resourceNames: [raftchaos-authorities], verbs: [get]}
+  # Find the voters, and connect to them.
+  - apiGroups: [""]
+    resources: [pods]
+    resourceNames: [raftchaos-0, raftchaos-1, raftchaos-2, raftchaos-3, raftchaos-4, raftchaos-5, raftchaos-6]
+    verbs: [get]
+  - apiGroups: [""]
+    resources: [pods/portforward]
+    resourceNames: [raftchaos-0, raftchaos-1, raftchaos-2, raftchaos-3, raftchaos-4, raftchaos-5, raftchaos-6]
+    verbs: [get, create]

@@ -16,5 +16,6 @@ access to the cluster's state. `DESIGN.md` explains the security model.
 - `callers` identifies who sent a command, `roles` what they may do, and `impersonation` on whose behalf they act.
 - `access_review` asks Kubernetes whether such a user may run experiments in a namespace.
 - `service_accounts` reads the credentials with which a pod in Kubernetes authenticates.
+- `kubernetes_login` defines how a person does so with a kubeconfig.
 - `address_book` stores how to reach the other members.
 """

@@ -18,6 +18,7 @@ CERTIFICATE: Final = "certificate"
 INSECURE: Final = "insecure"
 TOKEN: Final = "token"
 SERVICE_ACCOUNT: Final = "service-account"
+KUBERNETES: Final = "kubernetes"
 AUTOPILOT: Final = "autopilot"
 
 
@@ -41,6 +42,7 @@ class Caller(Record, frozen=True):
     - `certificate:ID`: the caller presented a client certificate, which is registered as the API token with this ID.
     - `certificate`: the caller is a peer, and presented its own certificate.
     - `service-account`: the caller is a pod, and Kubernetes has confirmed its service account.
+    - `kubernetes`: the caller logged in with a kubeconfig. The name is that of the Kubernetes user.
     - `insecure`: the caller was not authenticated.
     - `autopilot`: the leader acted by itself. The address is then the leader's name.
     """

@@ -22,12 +22,12 @@ NAMESPACE: Final = "raftchaos"
 # The ConfigMap is also the record that a cluster was founded, which keeps a first pod without data from founding
 # another. The leader creates it, and not Helm, so that it outlasts `helm uninstall` as the volumes do.
 AUTHORITIES_CONFIG_MAP: Final = "raftchaos-authorities"
+AUTHORITIES_KEY: Final = "ca.crt"
 JOIN_HEADER: Final = "Raftchaos-Service-Account-Token"
 """The header that carries the token of a joining pod. Such a token is good for nothing but that request."""
 
 _TOKEN_FILE: Final = Path("/var/run/secrets/raftchaos.io/token")
 _CONFIG_MAP_PATH: Final = f"/api/v1/namespaces/{NAMESPACE}/configmaps/{AUTHORITIES_CONFIG_MAP}"
-_AUTHORITIES_KEY: Final = "ca.crt"
 _SERVER_SIDE_APPLY: Final = "application/apply-patch+yaml"
 
 
@@ -61,7 +61,7 @@ class PodAccount:
             if error.status == HTTP_NOT_FOUND:
                 return None
             raise
-        authorities: str | None = config_map.get("data", {}).get(_AUTHORITIES_KEY)
+        authorities: str | None = config_map.get("data", {}).get(AUTHORITIES_KEY)
         return authorities or None
 
     def publish_authorities(self, authorities: str) -> None:
@@ -73,6 +73,6 @@ class PodAccount:
             "apiVersion": "v1",
             "kind": "ConfigMap",
             "metadata": {"name": AUTHORITIES_CONFIG_MAP, "namespace": NAMESPACE},
-            "data": {_AUTHORITIES_KEY: authorities},
+            "data": {AUTHORITIES_KEY: authorities},
         }
         self.server.request("PATCH", f"{_CONFIG_MAP_PATH}?force=true", config_map, _SERVER_SIDE_APPLY)

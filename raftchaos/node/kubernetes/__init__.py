@@ -2,6 +2,7 @@
 
 - `duties` connects those that run all the time.
 - `account_review` authenticates joining peers and operators by their service accounts.
+- `user_review` does the same for people who log in with their kubeconfig.
 - `authority_publisher` tells those pods which CA to trust.
 - `node_role` finds out whether the peer's node belongs to the control plane.
 - `pod_lookup` resolves the pod rules of an experiment to pods.

@@ -14,6 +14,7 @@ from raftchaos.node.kubernetes.account_review import AccountReviewer
 from raftchaos.node.kubernetes.authority_publisher import keep_authorities_published
 from raftchaos.node.kubernetes.node_role import NodeRole
 from raftchaos.node.kubernetes.orphan_cleanup import revert_for_lost_nodes
+from raftchaos.node.kubernetes.user_review import UserReviewer
 from raftchaos.node.kubernetes.voter_count import follow_stateful_set
 
 
@@ -24,10 +25,12 @@ class KubernetesDuties:
         self._peer = peer
         self._voter_account: PodAccount | None = None
         self.account_reviewer: AccountReviewer | None = None
+        self.user_reviewer: UserReviewer | None = None
         self.node_role: NodeRole | None = None
         if settings.kubernetes_auth and not settings.observer:
             self._voter_account = PodAccount.of_this_pod()
             self.account_reviewer = AccountReviewer(self._voter_account.server, peer.clock)
+            self.user_reviewer = UserReviewer(self._voter_account.server, peer.clock)
         if NODE_LABEL in settings.label:
             with contextlib.suppress(UsageError):  # Outside a pod, it is a label like any other.
                 self.node_role = NodeRole(Kubernetes(in_cluster_url()), settings.label[NODE_LABEL])

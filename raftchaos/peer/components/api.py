@@ -42,6 +42,7 @@ def build_api(core: PeerCore, node: NodeComponents, leader: LeaderComponents, re
         discovery=node.services.mapper.discovery,
         service_mapper=node.services.mapper,
         service_accounts=node.kubernetes.account_reviewer,
+        kubernetes_users=node.kubernetes.user_reviewer,
         state_comparison=node.member.state_comparison,
         submissions=node.submissions,
         reports=node.report_collector,

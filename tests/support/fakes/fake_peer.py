@@ -17,7 +17,7 @@ from raftchaos.analytics.results.resources import SeriesValue
 from raftchaos.analytics.results.views import HealthScore, Insight, Insights, NodeWarnings
 from raftchaos.analytics.spec.objective import PrometheusSource
 from raftchaos.api.events import EventFeed
-from raftchaos.api.interface import AnalystServices, EventGap, EventId, ServiceAccountServices
+from raftchaos.api.interface import AnalystServices, EventGap, EventId, KubernetesUserServices, ServiceAccountServices
 from raftchaos.api.server import ApiServer
 from raftchaos.client.api_client import Client
 from raftchaos.client.endpoints import Credentials
@@ -407,6 +407,7 @@ class FakePeer:
         self.write(commands.RemoveNode(name))
 
     service_accounts: ServiceAccountServices | None = None
+    kubernetes_users: KubernetesUserServices | None = None
 
     @property
     def admission(self) -> FakePeer:
