@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from raftchaos.cli.options import chosen_namespace, namespace_option, peer_option
+from raftchaos.cli.options import namespace_option, peer_option
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import emit
 from raftchaos.common.errors import UsageError
@@ -49,7 +49,7 @@ def command(listen: str, no_browser: bool, peers: str) -> None:
         server = ConsoleServer(client)
         async with server.serving(host, port):
             link = server.link()
-            scope = "" if (namespace := chosen_namespace()) is None else f" of the namespace {namespace}"
+            scope = "" if session.namespace is None else f" of the namespace {session.namespace}"
             emit(f"the console{scope}, as {session.name} ({session.role}), until Ctrl-C:\n  {link}")
             with contextlib.nullcontext() if no_browser else _open_in_browser(link):
                 await asyncio.Event().wait()

@@ -67,10 +67,13 @@ def init_all(folder: Path, typed: Options, *, password_stdin: bool, peers: str, 
     if file.lists_services and finish_removal(folder):
         file = SuiteFile(folder)
     earlier = read_earlier_folder(folder, file)
-    saved = saved_suites.read_saved_documents(peers)
+    namespace = saved_suites.read_namespace(peers)
+    saved = saved_suites.read_saved_documents(peers, namespace)
     is_new = not file.exists and earlier is None
     if is_new:
         _start_from_saved(file, saved)
+    if namespace is not None:
+        _place_in_namespace(file, namespace)
     applications = _try_applications(folder, file, earlier, options, peers, password_stdin=password_stdin)
     checks = try_checks(folder, options.for_checks, password_stdin=password_stdin)
     tried = [*applications.values(), *checks.applications]
@@ -129,6 +132,15 @@ def _start_from_saved(file: SuiteFile, saved: Mapping[str, Json]) -> None:
     if file.name in saved and "services" in saved[file.name]["spec"]:
         file.document = copy.deepcopy(saved[file.name])
     add_items(file.spec, "never", (name for each in saved.values() for name in each["spec"].get("never", ())))
+
+
+def _place_in_namespace(file: SuiteFile, namespace: str) -> None:
+    own_namespace = file.document["metadata"].setdefault("namespace", namespace)
+    if own_namespace != namespace:
+        raise UsageError(
+            f"{file.path} is for the namespace {own_namespace}, not {namespace}",
+            hint=f"add -n {own_namespace}, or name another folder",
+        )
 
 
 def _add_untested(

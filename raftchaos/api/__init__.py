@@ -12,6 +12,8 @@ the types of views are defined in `raftchaos.client.messages`, `raftchaos.verdic
 `raftchaos.analytics.results`.
 
 - `server` listens on TCP and on a Unix socket, and `auth` authenticates and authorizes each request.
+- `scope` finds the Kubernetes namespace to which a request is limited. `scoped_bodies` puts its documents there, and
+  `namespaces` keeps its handler there.
 - `token_replacement` revokes a renewed token once its successor is in use.
 - `routes` is the table of routes, `route_spec` defines its entries, and `openapi` builds the OpenAPI document.
 - `handlers` contains the handlers. `context` gives them access to the peer, and `requests` validates their input.

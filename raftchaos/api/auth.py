@@ -20,7 +20,7 @@ from aiohttp import web
 from cryptography.hazmat.primitives.asymmetric import ec
 
 from raftchaos.api.interface import PeerServices
-from raftchaos.api.scope import SCOPE, NamespaceScope, RouteRights, authorize_user, chosen_scope
+from raftchaos.api.scope import SCOPE, NamespaceScope, RouteRights, authorize_user, chosen_scope, is_tenant
 from raftchaos.api.token_replacement import TokenReplacement
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.common import limits
@@ -185,7 +185,7 @@ class Guard:
             try:
                 if caller is not None and caller.token:
                     self._token_replacement.note_use(caller.token)
-                skips_queue = role is Role.OPEN if caller is None else _skips_fair_queue(request, caller, scope)
+                skips_queue = role is Role.OPEN if caller is None else _skips_fair_queue(request, caller)
                 if skips_queue:
                     return await handler(request)
                 queue_key = caller.key if caller else (request.remote or "")
@@ -326,7 +326,7 @@ class Guard:
         return any(address in network for network in self._networks)
 
 
-def _skips_fair_queue(request: web.Request, caller: Caller, scope: NamespaceScope | None) -> bool:
+def _skips_fair_queue(request: web.Request, caller: Caller) -> bool:
     """Return whether the request bypasses the fair queue.
 
     Callers with at least the operator role bypass the queue. Throttling them would protect nothing, since they could
@@ -336,8 +336,7 @@ def _skips_fair_queue(request: web.Request, caller: Caller, scope: NamespaceScop
     caller may have sent the same request to every peer.
     """
     is_read_by_peer = caller.auth_method == CERTIFICATE and request.method == "GET"
-    is_tenant = scope is not None and scope.tenant is not None
-    return caller.allows(Role.OPERATOR) and not (is_read_by_peer or is_tenant)
+    return caller.allows(Role.OPERATOR) and not (is_read_by_peer or is_tenant())
 
 
 _is_address = lru_cache(_HOST_CACHE_SIZE)(is_ip_address)

@@ -5,6 +5,8 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
+from raftchaos.api.scope import SCOPE
+from raftchaos.api.scoped_bodies import body_within
 from raftchaos.cluster.admission.admission import task_id_problem
 from raftchaos.common import limits
 from raftchaos.common.errors import Forbidden, UsageError
@@ -25,6 +27,8 @@ async def parse_body[B: ApiRequestBody](
 ) -> B:
     """Return the JSON body of a request as an instance of `body_type`. An empty body counts as `{}`.
 
+    If the request is limited to a namespace, so is the document in its body.
+
     Raises:
         UsageError: The body is not valid JSON for that type.
         Forbidden: A Kubernetes user claims to act for somebody.
@@ -34,7 +38,8 @@ async def parse_body[B: ApiRequestBody](
     caller = CALLER.get()
     if caller is not None and caller.auth_method == KUBERNETES and getattr(body, "impersonation", None) is not None:
         raise Forbidden(f"{caller.name} may not act on behalf of another user", hint="leave out `impersonation`")
-    return body
+    scope = SCOPE.get()
+    return body if scope is None else body_within(body, scope)
 
 
 async def read_json_body(request: web.Request, max_bytes: int = limits.MAX_HTTP_BODY_BYTES) -> bytes:

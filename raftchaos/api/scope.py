@@ -5,15 +5,16 @@ from contextvars import ContextVar
 from typing import Final, NamedTuple
 
 from aiohttp import web
+from msgspec.structs import replace
 
 from raftchaos.api.interface import KubernetesUserServices
 from raftchaos.common import limits
 from raftchaos.common.errors import Forbidden, UsageError
 from raftchaos.common.identity.callers import KUBERNETES, Caller
-from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.common.identity.impersonation import Confinement, Impersonation
 from raftchaos.common.identity.kubernetes_login import DEFAULT_NAMESPACE_HEADER, NAMESPACE_HEADER
 from raftchaos.common.identity.roles import Role
-from raftchaos.common.schema.names import is_name
+from raftchaos.common.schema.names import SYSTEM_NAMESPACES, is_name
 
 _CLUSTER_RIGHTS: Final[Mapping[Role, str]] = {
     Role.VIEWER: "list ChaosOrchestrations in all namespaces",
@@ -36,9 +37,31 @@ class NamespaceScope(NamedTuple):
     tenant: Impersonation | None
     """The Kubernetes user whose rights end at this namespace, or None if the caller could also do without the limit."""
 
+    @property
+    def impersonation(self) -> Impersonation | None:
+        """The identity under which the tenant's experiments run."""
+        if self.tenant is None:
+            return None
+        protected = tuple(sorted(SYSTEM_NAMESPACES))
+        return replace(self.tenant, protected_namespaces=protected, confinement=Confinement((self.namespace,)))
+
+    def has(self, name: str) -> bool:
+        """Return whether the name of a suite or a service is NAMESPACE/NAME with this namespace."""
+        return name.startswith(f"{self.namespace}/")
+
+    def full_name(self, name: str) -> str:
+        """Return the name of a suite or a service with this namespace, unless it has one."""
+        return name if "/" in name else f"{self.namespace}/{name}"
+
 
 SCOPE: ContextVar[NamespaceScope | None] = ContextVar("SCOPE", default=None)
 """The scope of the current request, or None if it concerns the whole cluster."""
+
+
+def is_tenant() -> bool:
+    """Return whether the rights of the current caller end at a namespace."""
+    scope = SCOPE.get()
+    return scope is not None and scope.tenant is not None
 
 
 class RouteRights(NamedTuple):

@@ -9,6 +9,7 @@ from pathlib import Path
 from raftchaos.api.auth import Guard, ListenerPolicy
 from raftchaos.api.context import Context
 from raftchaos.api.interface import PeerServices
+from raftchaos.api.namespaces.routes import is_namespaced, within_scope
 from raftchaos.api.routes import ROUTES
 from raftchaos.common.counters.rolling_counter import PerMinuteCounter
 from raftchaos.common.errors import HostEnvironmentError
@@ -87,8 +88,9 @@ class ApiServer:
         for route in ROUTES:
             handler = guard.protect(
                 route.role,
-                partial(route.handler, self._context),
+                partial(within_scope(route.handler), self._context),
                 allows_metrics_scrapers=route.allows_metrics_scrapers,
+                is_namespaced=is_namespaced(route),
             )
             # aiohttp's default pattern for a path parameter excludes braces, but a metric name such as
             # `errors{node="n1"}` contains them. Accept everything except a slash instead.

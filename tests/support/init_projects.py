@@ -42,6 +42,7 @@ class Cluster:
     seen: SeenServices = field(default_factory=dict)
     saved: dict[str, SavedSuite] = field(default_factory=dict)
     watched_seconds: int | None = None
+    namespace: str | None = None
 
     def serve(self, monkeypatch: pytest.MonkeyPatch) -> None:
         """Let `init` call this cluster."""
@@ -49,6 +50,7 @@ class Cluster:
             monkeypatch.setattr(command, "watch_system", self._watch)
         monkeypatch.setattr(service, "accepted_experiments", lambda plan, *_: list(plan_experiments(plan)))
         monkeypatch.setattr(all_services, "try_suite", lambda *_: DryRuns())
+        monkeypatch.setattr(saved_suites, "read_namespace", lambda _peers: self.namespace)
         monkeypatch.setattr(saved_suites, "read_saved_documents", self._documents)
         monkeypatch.setattr(saved_suites, "read_saved_cells", self._cells)
 
@@ -58,7 +60,7 @@ class Cluster:
         self.seen = remember(self.seen, service_map, NOW_MS)
         return Watch(service_map, SeenSystem(self.seen), {}, NOW_MS)
 
-    def _documents(self, _peers: str) -> dict[str, Any]:
+    def _documents(self, _peers: str, _namespace: str | None) -> dict[str, Any]:
         return {name: suite_document(saved) for name, saved in self.saved.items()}
 
     def _cells(self, _peers: str, name: str) -> Sequence[PlannedCell]:

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from raftchaos.api.context import Context, await_write, json_response, read_state
 from raftchaos.api.requests import parse_body
+from raftchaos.api.scope import SCOPE
 from raftchaos.client.messages.access import (
     Authorities,
     AuthorityView,
@@ -47,6 +48,7 @@ async def session(context: Context, request: web.Request) -> web.StreamResponse:
         node=context.services.name,
         cluster=context.services.cluster,
         expires_ms=token.expires_ms if token is not None else 0,
+        namespace=None if (scope := SCOPE.get()) is None else scope.namespace,
     )
     return json_response(view, headers={"Cache-Control": "no-store"})
 

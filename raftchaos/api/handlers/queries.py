@@ -9,6 +9,7 @@ from prometheus_client.exposition import gzip_accepted
 
 from raftchaos.api.context import MAX_RAFT_INDEX, Context, compute_view, json_response, read_state, survey_nodes
 from raftchaos.api.requests import int_parameter
+from raftchaos.api.scope import is_tenant
 from raftchaos.api.views import (
     EnvelopeFields,
     envelope,
@@ -44,7 +45,10 @@ async def status(context: Context, request: web.Request) -> web.StreamResponse:
     own = context.services.own_warnings()
     survey = await survey_nodes(context.services, own, with_others=with_others)
     read = await read_state(context, request)
-    return json_response(status_view(context.services, survey, read.envelope, context.now_ms()))
+    view = status_view(context.services, survey, read.envelope, context.now_ms())
+    if is_tenant():
+        view = msgspec.structs.replace(view, next_limits_note="not shown to the users of one namespace")
+    return json_response(view)
 
 
 async def nodes(context: Context, request: web.Request) -> web.StreamResponse:

@@ -16,6 +16,7 @@ from raftchaos.api.context import Context, compute_view, json_response, read_sta
 from raftchaos.api.finished_reports import finished_report
 from raftchaos.api.moved_metrics import find_moved_metrics
 from raftchaos.api.requests import int_parameter
+from raftchaos.api.scope import is_tenant
 from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.common.errors import RaftchaosError, Refused
 from raftchaos.common.hints import RunCommand
@@ -64,6 +65,8 @@ async def moved_metrics(context: Context, request: web.Request) -> web.StreamRes
 
 
 async def _moved_during(context: Context, view: TaskView, *, may_forward: bool = True) -> MovedMetrics | None:
+    if is_tenant():  # The search covers the series of all namespaces.
+        return None
     task = await context.services.reports.recorded_task(view.id)
     return await find_moved_metrics(context, view, task, may_forward=may_forward)
 
@@ -95,6 +98,8 @@ async def _build_report(context: Context, request: web.Request) -> TaskReport:
 
 async def _anomalies_during(context: Context, task: TaskView) -> tuple[Anomaly, ...] | None:
     """Return the anomalies that began during the task, or None if they could not be fetched."""
+    if is_tenant():  # They are those of the hosts and of all objectives.
+        return None
     if not task.started_ms:
         return ()
     # Convert to seconds, rounding down to a whole minute.

@@ -49,6 +49,8 @@ class SessionView(ApiResponse, frozen=True):
     """The ID of the cluster."""
     expires_ms: int
     """The time at which the caller's token expires, or 0 if the caller has no token."""
+    namespace: str | None = None
+    """The Kubernetes namespace to which the caller's requests are limited. The field is omitted if there is none."""
 
 
 class TokenBody(ApiRequestBody, frozen=True):
