@@ -22,6 +22,7 @@ from raftchaos.suites.runs.order import gone_experiments, next_attempt, overlapp
 from raftchaos.suites.runs.outcome import run_counts
 from raftchaos.suites.runs.standing import standing_matrix
 from raftchaos.suites.runs.start import key_of
+from raftchaos.suites.runs.turns import awaited_runs
 
 
 def run_view(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteRunView:
@@ -153,9 +154,8 @@ def _restarts(run: SuiteRun) -> tuple[RestartView, ...]:
 
 def _progress(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteProgress:
     total = len(run.entries)
+    waiting_for_run = next(iter(awaited_runs(state, run)), None) if run.current is None else None
     if run.began_ms is None:
-        first_id = next(iter(state.suite_runs), run.id)
-        waiting_for_run = None if first_id == run.id else first_id
         return SuiteProgress(done=0, total=total, remaining_seconds=None, waiting_for_run=waiting_for_run)
     attempt = run.current
     current_entry = None if attempt is None else run.entry(attempt.experiment)
@@ -174,6 +174,7 @@ def _progress(state: ClusterState, run: SuiteRun, now_ms: int) -> SuiteProgress:
         experiment=None if attempt is None else attempt.experiment,
         is_repetition=is_repetition,
         restarted_service=restarted_service,
+        waiting_for_run=waiting_for_run,
         waiting_for_task=_awaited_task(state, run, now_ms),
     )
 
