@@ -34,9 +34,11 @@ def helm(*words: str, namespace: str = "raftchaos") -> subprocess.CompletedProce
 
 
 def objects(text: str) -> dict[tuple[str, str], Any]:
-    """Return the resources in a manifest, except for the namespace that Helm creates."""
+    """Return the resources in a manifest, except for the hooks and the namespace that Helm creates."""
     resources = {
-        (resource["kind"], resource["metadata"]["name"]): resource for resource in yaml.safe_load_all(text) if resource
+        (resource["kind"], resource["metadata"]["name"]): resource
+        for resource in yaml.safe_load_all(text)
+        if resource and "helm.sh/hook" not in resource["metadata"].get("annotations", {})
     }
     return {key: resource for key, resource in resources.items() if key != ("Namespace", "raftchaos")}
 
