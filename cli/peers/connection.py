@@ -19,7 +19,8 @@ from raftchaos.cli.options import chosen_namespace
 from raftchaos.cli.views.output import (
     PEERS_META_KEY,
     add_peer_option,
-    command_with_peer,
+    cluster_options,
+    command_with_options,
     print_note,
     sanitize,
     typed_command,
@@ -167,18 +168,17 @@ def _hint_in_context(error: RaftchaosError, context: click.Context, peers: str, 
         return replace(START_A_PEER, command=f"{START_A_PEER.command} --config {_DEFAULT_PEER_CONFIG}")
     if hint == START_A_PEER and (restart_hint := _restart_hint(peers)):
         return restart_hint
-    if PEERS_META_KEY not in context.meta:
+    options = cluster_options(context)
+    if not options:
         return hint
     root = context.find_root().command
     match hint:
         case str():
             return add_peer_option(hint)
         case RunCommand():
-            return RunCommand(
-                add_peer_option(hint.purpose), command_with_peer(root, hint.command, context.meta[PEERS_META_KEY])
-            )
+            return RunCommand(add_peer_option(hint.purpose), command_with_options(root, hint.command, options))
         case InspectWith():
-            return replace(hint, command=command_with_peer(root, hint.command, context.meta[PEERS_META_KEY]))
+            return replace(hint, command=command_with_options(root, hint.command, options))
         case _:
             return hint
 

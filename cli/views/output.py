@@ -13,7 +13,7 @@ import json
 import os
 import re
 import sys
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, TextIO
 lazy import shlex
@@ -28,6 +28,7 @@ lazy from rich.console import Console, RenderableType
 lazy from rich.measure import Measurement
 lazy from rich.table import Table
 
+from raftchaos.cli.options import chosen_namespace
 from raftchaos.cli.views.markup import escape_markup, render_markup
 from raftchaos.common.errors import ErrorSpec, RaftchaosError
 
@@ -276,41 +277,56 @@ def find_command(root: click.Command, arguments: Sequence[str]) -> tuple[str, cl
     return " ".join(path), command
 
 
-def command_with_peer(root: click.Command, command_line: str, peers: str) -> str:
-    """Add `--peer` to a raftchaos command line, if the command accepts that option and does not have it yet.
+def _command_with_option(root: click.Command, command_line: str, option: str, value: str) -> str:
+    """Add an option to a raftchaos command line, if the command accepts that option and does not have it yet.
 
-    A command line with `--all` is left unchanged, because `raftchaos fault revert --all` acts on the local data
+    A command line with `--all` gets no `--peer`, because `raftchaos fault revert --all` acts on the local data
     directory.
     """
     invocation, operator, output_file = command_line.partition(" > ")
     arguments = invocation.split()
     options = {argument.partition("=")[0] for argument in arguments}
-    if arguments[:1] != ["raftchaos"] or options & {"--peer", "--all"}:
+    if arguments[:1] != ["raftchaos"] or option in options or (option == "--peer" and "--all" in options):
         return command_line
     _, command = find_command(root, arguments[1:])
-    if not any("--peer" in parameter.opts for parameter in command.params):
+    if not any(option in parameter.opts for parameter in command.params):
         return command_line
-    return f"{invocation} --peer {peers}{operator}{output_file}"
+    return f"{invocation} {option} {value}{operator}{output_file}"
 
 
-def text_with_peer(root: click.Command, text: str, peers: str) -> str:
-    """Apply `command_with_peer` to each raftchaos command that `text` quotes in backticks."""
-    return re.sub(r"(?<=`)(?<!\\`)raftchaos [^`]+", lambda match: command_with_peer(root, match[0], peers), text)
+def command_with_options(root: click.Command, command_line: str, options: Mapping[str, str]) -> str:
+    """Add to a raftchaos command line those of the options that it accepts and lacks."""
+    for option, value in options.items():
+        command_line = _command_with_option(root, command_line, option, value)
+    return command_line
+
+
+def text_with_options(root: click.Command, text: str, options: Mapping[str, str]) -> str:
+    """Apply `command_with_options` to each raftchaos command that `text` quotes in backticks."""
+    pattern = r"(?<=`)(?<!\\`)raftchaos [^`]+"
+    return re.sub(pattern, lambda match: command_with_options(root, match[0], options), text)
+
+
+def cluster_options(context: click.Context) -> dict[str, str]:
+    """Return the `--peer` and the `-n` of the running command, which the commands that it suggests need too."""
+    options = {"--peer": context.meta.get(PEERS_META_KEY), "-n": chosen_namespace()}
+    return {option: value for option, value in options.items() if value is not None}
 
 
 def add_peer_option(text: str, escape_peers: Callable[[str], str] = str) -> str:
-    """Add the current command's `--peer` option to the commands that `text` quotes in backticks.
+    """Add the current command's `cluster_options` to the commands that `text` quotes in backticks.
 
     Args:
         text: A message that may suggest commands.
-        escape_peers: Escapes the option's value for the syntax of `text`, such as markup.
+        escape_peers: Escapes an option's value for the syntax of `text`, such as markup.
     """
     if "`raftchaos " not in text:
         return text
     context = click.get_current_context(silent=True)
-    if context is None or PEERS_META_KEY not in context.meta:
+    if context is None:
         return text
-    return text_with_peer(context.find_root().command, text, escape_peers(context.meta[PEERS_META_KEY]))
+    options = {option: escape_peers(value) for option, value in cluster_options(context).items()}
+    return text_with_options(context.find_root().command, text, options)
 
 
 def render(*parts: RenderableType) -> None:

@@ -32,7 +32,7 @@ def body_within[B: ApiRequestBody](body: B, scope: NamespaceScope) -> B:
         case SaveSuiteBody():
             raise Refused(
                 f"a suite of the namespace {scope.namespace} is saved as a Kubernetes resource",
-                hint=f"run `raftchaos operator suite FOLDER | kubectl -n {scope.namespace} apply --server-side -f -`",
+                hint=f"run `kubectl -n {scope.namespace} apply --server-side -f FOLDER/suite.yaml`",
             )
         case PreviewBody():
             changes["document"] = _experiment_within(body.document, scope)

@@ -9,9 +9,11 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.cli.main import cli, main
-from raftchaos.cli.views.output import text_with_peer
+from raftchaos.cli.views.output import text_with_options
+from raftchaos.client.endpoints import Credentials
 from raftchaos.cluster.state_machine import commands
 from raftchaos.common import limits
+from raftchaos.common.errors import UsageError
 from raftchaos.faults.results.observed_faults import ObservedFault
 from raftchaos.monitoring.peer_health import PeerHealth
 from tests.support.cli import LATENCY_EXPERIMENT, AsyncCliRunner
@@ -26,10 +28,22 @@ async def test_a_hint_names_the_peer_that_was_called(served: ServedPeers, ask: A
     assert f"`raftchaos resume {peers}` lifts the halt" in (await ask("status")).out
 
 
+async def test_a_hint_keeps_the_namespace(ask: AsyncCliRunner) -> None:
+    assert (await ask("task", "show", "none", "-n", "shop")).err.endswith(" -n shop`\n")
+
+
+async def test_a_new_token_can_be_redirected_to_a_file(ask: AsyncCliRunner) -> None:
+    result = await ask("token", "create", "ann")
+    assert [Credentials.of(result.out).token] == [line.partition("@")[0] for line in result.out.splitlines()]
+    assert "shown only once" in result.err
+    with pytest.raises(UsageError, match="not an API token"):
+        Credentials.of(f"{result.out.strip()}@{'a' * 64}\n\n{result.err}")
+
+
 def test_the_peer_option_goes_before_a_shell_redirection() -> None:
-    hint = text_with_peer(cli, "`raftchaos report t --experiment 1 > a.yaml`", "b:1")
+    hint = text_with_options(cli, "`raftchaos report t --experiment 1 > a.yaml`", {"--peer": "b:1"})
     assert hint == "`raftchaos report t --experiment 1 --peer b:1 > a.yaml`"
-    assert text_with_peer(cli, "\\`raftchaos halt\\`", "b:1") == "\\`raftchaos halt\\`", (
+    assert text_with_options(cli, "\\`raftchaos halt\\`", {"--peer": "b:1"}) == "\\`raftchaos halt\\`", (
         "escaped backticks do not mark a command in Markdown"
     )
 

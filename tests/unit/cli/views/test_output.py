@@ -8,7 +8,7 @@ import pytest
 from rich.console import Console
 
 from raftchaos.cli.main import cli
-from raftchaos.cli.views.output import can_redraw, fit_to_terminal, table, text_with_peer
+from raftchaos.cli.views.output import can_redraw, fit_to_terminal, table, text_with_options
 from raftchaos.common.schema.errors import Problems
 from raftchaos.common.schema.yaml_loader import read_yaml
 from raftchaos.common.schema.yaml_writer import as_yaml
@@ -24,12 +24,12 @@ def test_strings_survive_a_yaml_round_trip(text: str) -> None:
 
 def test_the_peer_option_is_added_only_to_commands_that_need_it() -> None:
     text = "`raftchaos validate FILE`, then `raftchaos fault revert --all` or `raftchaos halt --peer a:1`"
-    assert text_with_peer(cli, text, "b:1") == text
-    assert text_with_peer(cli, "`raftchaos halt`", "b:1") == "`raftchaos halt --peer b:1`"
+    assert text_with_options(cli, text, {"--peer": "b:1"}) == text
+    assert text_with_options(cli, "`raftchaos halt`", {"--peer": "b:1"}) == "`raftchaos halt --peer b:1`"
 
 
 def test_a_command_that_takes_its_peers_as_an_argument_gets_no_peer_option() -> None:
-    assert text_with_peer(cli, "`raftchaos login b:1`", "b:1") == "`raftchaos login b:1`"
+    assert text_with_options(cli, "`raftchaos login b:1`", {"--peer": "b:1"}) == "`raftchaos login b:1`"
 
 
 @pytest.mark.parametrize(("terminal", "redraws"), [("xterm", True), ("dumb", False), ("unknown", False)])
