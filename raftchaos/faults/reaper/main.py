@@ -283,7 +283,7 @@ class Reaper:
         if has_lock:
             problem = self._journal_io.mark_done()
         else:
-            problem = "the main process was killed, but keeps the undo journal locked until its disk responds"
+            problem = "the killed main process still locks the undo journal, since it waits for the disk or for a CPU"
             self._reverter.require_second_pass()
         if problem:
             problems |= dict.fromkeys(reverted, problem)

@@ -15,6 +15,7 @@ from raftchaos.cluster.state.suite_runs import (
     SuiteRun,
 )
 from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
+from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.records.record import pack
 from raftchaos.common.schema.reason import BaseReason, code_of
 from raftchaos.common.verdict import EXIT_CODES, Verdict
@@ -118,7 +119,10 @@ def _restart_order(
     if cell.finding is CellFinding.UNHEALTHY_BEFORE:
         order = [cell.blamed_service] if _has_experiment_broken_it(run, summary, cell) else []
     elif cell.is_service_broken or damage:
-        order = ladder.by_blame(ladder.way_to_users(resolve_cell(run.suite, suite_cell)), damage)
+        try:
+            order = ladder.by_blame(ladder.way_to_users(resolve_cell(run.suite, suite_cell)), damage)
+        except InvalidDocument:  # The suite was replaced during the task, and no restart could be derived from it.
+            return ()
     else:
         return ()
     if not cell.is_service_broken:
