@@ -73,8 +73,7 @@ def advise_on_incident(finding: ServiceFinding, dependency: str) -> str | None:
         case IncidentKind.OUT_OF_MEMORY | IncidentKind.EVICTED:
             return _advise_on_resource(incident, dependency)
         case IncidentKind.OWN_EXIT if finding.cause is ServiceCause.CRASHED:
-            log = f"`kubectl logs --previous {incident.pod} -c {incident.container}`"
-            return f"{fixes.keep_running(dependency)} {log} shows that log."
+            return f"{fixes.keep_running(dependency)} `kubectl logs --previous` shows the log from before the restart."
         case IncidentKind.STARTUP | IncidentKind.OWN_EXIT | IncidentKind.UNEXPLAINED:
             return None
         case _:

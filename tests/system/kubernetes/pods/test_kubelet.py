@@ -91,3 +91,22 @@ def test_grpc_probes_are_spared(shop: PodShop, pods: PodCluster, cleanup: ExitSt
 
     (effect,) = final_view["steps"][0]["effects"]
     assert (final_view["status"], effect["affected"], "not_ready_ms" in effect) == ("completed", 0, False), final_view
+
+    step = {"name": "cut off", "scenario": "partition", "durationSeconds": 6}
+    final_view = shop.wait_ended(shop.submit(step, targetPods={"selector": {"app": "store"}}))
+
+    (effect,) = final_view["steps"][0]["effects"]
+    assert (final_view["status"], "not_ready_ms" in effect) == ("completed", False), final_view
+
+
+@pytest.mark.parametrize(
+    ("scenario", "parameters"), [("partition", {}), ("packet_reject", {}), ("network_delay", {"delayMs": 4000})]
+)
+def test_a_packet_fault_spares_the_probes_but_no_client(
+    shop: PodShop, payments: str, scenario: str, parameters: dict[str, int]
+) -> None:
+    step = {"name": "cut off", "scenario": scenario, "durationSeconds": 10, "parameters": parameters}
+    task = shop.begin(step, targetServices=[{"name": payments, "percent": 100}])
+    assert list(shop.served(payments).values()) == [False, False]
+    effect = shop.wait_ended(task)["steps"][0]["effects"][0]
+    assert ("not_ready_ms" in effect, shop.restarts(payments)) == (False, 0), effect
