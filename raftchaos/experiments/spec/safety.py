@@ -53,8 +53,8 @@ class Safety(SpecModel):
         UNIQUE_ITEMS,
         "Safeguards to switch off. selfHarm: spares the peers' own traffic when a host is cut off, and rejects other "
         "faults that would cut a peer off from its cluster or from loopback, and faults that fill the file system that "
-        "holds /, the peer's data or its logs; kubeletProbes: exempts the kubelet's probes from proxy faults, so that "
-        "pods stay in their service.",
+        "holds /, the peer's data or its logs; kubeletProbes: exempts the kubelet's probes from network faults, so "
+        "that pods stay ready.",
     ] = []
     allow: Annotated[
         list[Literal["closeDatabaseConnections", "disableTls", "restartDependency", "restartService", "replacePods"]],
