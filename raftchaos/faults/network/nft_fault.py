@@ -24,6 +24,7 @@ from raftchaos.common.schema.fault_type import FaultType
 from raftchaos.common.system.threads import Batcher, run_blocking
 from raftchaos.common.text import join_names
 from raftchaos.faults.base import CatalogFault, EndedInjections, Host, NodeContext, TargetGone, check_discovered_target
+from raftchaos.faults.catalog.dns_failure import DnsFailureParameters
 from raftchaos.faults.discovery.sidecars import find_sidecar
 from raftchaos.faults.journal.records import UndoStep
 from raftchaos.faults.netstack import netns, nftables
@@ -284,7 +285,7 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
 
     def traffic_access(self, parameters: P, target: str) -> TrafficAccess:
         """Return that `reconnect` closes connections which are not the subject of the fault."""
-        if not isinstance(parameters, NetworkParameters) or parameters.reconnect is None:
+        if not isinstance(parameters, NetworkParameters | DnsFailureParameters) or parameters.reconnect is None:
             return TrafficAccess()
         reconnect = parameters.reconnect
         return TrafficAccess(

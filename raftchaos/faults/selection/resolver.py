@@ -70,7 +70,7 @@ class ServiceResolver:
         inventory = self.read_local()
         clients = _find_clients(selection, pods, inventory)
         if selection.called is None:
-            return [_select_traffic(client, None) for client in clients]
+            return [_select_traffic(each, None, self._find_reconnected(selection, each, inventory)) for each in clients]
         # An address must remain usable while other nodes do not answer.
         others = OtherNodes()
         if selection.called_address is None:
@@ -161,9 +161,7 @@ class ServiceResolver:
         return FoundDestinations(current | vacated, absence)
 
 
-def _select_traffic(
-    client: Client, endpoints: frozenset[Endpoint] | None, reconnected: frozenset[Endpoint] = frozenset()
-) -> Traffic:
+def _select_traffic(client: Client, endpoints: frozenset[Endpoint] | None, reconnected: frozenset[Endpoint]) -> Traffic:
     """Select the traffic behind a sidecar, unless that also serves neighbors, whose calls would be affected too."""
     sidecar = find_sidecar(client.namespace, endpoints) if client.owner is None else None
     return Traffic(client, endpoints, reconnected, sidecar)
