@@ -279,6 +279,15 @@ class Aftermath(ApiObject, frozen=True, kw_only=True):
         return was_observed and not (self.are_requests_harmed or self.have_jobs_stopped)
 
 
+class AuditCounts(ApiObject, frozen=True, kw_only=True):
+    """The writes or jobs that the system has accepted, and what a failed audit has found among them."""
+
+    accepted: int
+    lost: int
+    duplicated: int
+    reordered: int
+
+
 class WeaknessCause(StrEnum):
     """Why a service fails, as far as the evidence shows. The failed cells with one cause need one fix."""
 
@@ -293,6 +302,10 @@ class WeaknessCause(StrEnum):
     NO_BULKHEAD = "noBulkhead"
     """The calls to one dependency can occupy all of the service's threads."""
     LOST_WRITES = "lostWrites"
+    LIVENESS_PROBE = "livenessProbe"
+    """The kubelet has killed a container whose liveness probe failed under the fault."""
+    UNKNOWN_DELAY = "unknownDelay"
+    """The service recovers late, and nothing shows why."""
     OTHER = "other"
     """Any other cause, which the cell's `advice` addresses."""
 
@@ -383,6 +396,8 @@ class MatrixCell(CellJudgment, frozen=True, kw_only=True):
     """What the experiment's own report advises for the cause of a failure, a restart, or a lack of evidence."""
     cause: WeaknessCause | None = None
     """The cause of a failure, if the experiment's own evidence shows it."""
+    audit: AuditCounts | None = None
+    """The counts behind the finding `lostWrites`, while the cluster has them."""
     protocol: str | None = None
     """The protocol in which the service calls the dependency, if discovery has recognized it."""
     inapplicable_step: str | None = None
