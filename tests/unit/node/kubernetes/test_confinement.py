@@ -11,7 +11,7 @@ from raftchaos.experiments.cells import FaultKind
 from raftchaos.experiments.resolved import ResolvedOrchestration, SafetyLimits
 from raftchaos.experiments.suites import ResolvedSuite, SystemPart
 from raftchaos.experiments.validation.loader import parse_suite
-from raftchaos.faults.results.inventory import ServiceKind
+from raftchaos.faults.results.inventory import PodController, ServiceKind
 from raftchaos.node.kubernetes.confinement import confine
 from raftchaos.node.kubernetes.pod_lookup import resolve_pods
 from raftchaos.suites.planning.comparison import find_untested
@@ -81,6 +81,20 @@ def test_a_bare_name_is_the_workload_in_the_namespace_of_the_suite(others: tuple
     planned = experiments(suite("db"), *services)
     assert {experiment.cell.dependency for experiment in planned.values() if experiment.cell} == {"shop/db"}
     assert not experiments(suite("shop/db", never=["db"]), *services)
+
+
+def test_an_eviction_and_a_rollout_are_confined_like_any_cell() -> None:
+    def replacements(name: str) -> list[ResolvedOrchestration]:
+        workload = replace(seen(name), controller=PodController.DEPLOYMENT, listens=True)
+        planned = experiments(suite("shop/db", services={name: {}}, allow=["replacePods"]), workload)
+        return [planned[FaultKind.EVICTION], planned[FaultKind.ROLLOUT]]
+
+    for experiment in map(confine, replacements("shop/web")):
+        assert {rule.namespace for step in experiment.steps for rule in step.pod_rules} == {"shop"}
+        assert (experiment.impersonation and experiment.impersonation.user, experiment.limits.max_pods) == ("bob", 2)
+    for experiment in replacements("bank/ledger"):
+        with pytest.raises(Refused, match="only pods in shop"):
+            confine(experiment)
 
 
 def test_only_the_namespaces_of_the_suite_have_anything_untested() -> None:
