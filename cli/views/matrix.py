@@ -1,4 +1,4 @@
-"""Shows a suite run: its summary, and its result matrix.
+"""Shows a suite run: its top sentences, its result matrix, and its weaknesses.
 
 All columns of whole labels would need over 200 characters. So the labels are wrapped if necessary, then the columns are
 split into two tables, and in a narrow terminal each cell gets a line. A dependency's name is never split, because users
@@ -14,12 +14,12 @@ lazy from rich.console import RenderableType
 lazy from rich.text import Text
 
 from raftchaos.cli.views.output import STATUS_STYLES, escape, output_width, sanitize, table
-from raftchaos.client.messages.suite_summary import ChangeKind
+from raftchaos.client.messages.suite_summary import ChangeKind, Weakness
 from raftchaos.client.messages.suites import SuiteRunView
-from raftchaos.experiments.cells import CellStatus
+from raftchaos.experiments.cells import CellStatus, MatrixCell
 from raftchaos.suites.report import summary_text
-from raftchaos.suites.report.labels import with_unbreakable_parts
-from raftchaos.suites.report.matrix_text import MatrixTable, build_table
+from raftchaos.suites.report.labels import describe_outcome, with_unbreakable_parts
+from raftchaos.suites.report.matrix_text import MatrixTable, build_table, cell_subject
 
 MAX_WIDTH: Final = 100
 """The table is no wider than this even in a wide terminal or a log, so that it can be pasted into a ticket."""
@@ -37,7 +37,6 @@ _CELL_STYLES: Final = {
     CellStatus.NOT_RUN: "dim",
     CellStatus.OUTDATED: "dim",
     CellStatus.GONE: "dim",
-    CellStatus.OUTDATED: "dim",
 }
 _CHANGE_STYLES: Final = {
     ChangeKind.NEWLY_FAILED: "red",
@@ -49,29 +48,47 @@ _CHANGE_STYLES: Final = {
 
 
 def suite_run_parts(view: SuiteRunView) -> list[RenderableType]:
-    """Return the summary of a run, its table with the notes, and what to do about the other cells."""
+    """Return the parts of a run's report in the order of its page. The rows of the table stand for the map."""
     summary = view.summary
     style = STATUS_STYLES[summary_text.run_verdict(view.exit_code)]
     parts: list[RenderableType] = ["", f"[bold {style}]{escape(summary_text.run_headline(view))}[/]"]
-    parts += map(escape, filter(None, [summary_text.describe_trend(summary.trend), *summary_text.run_notes(view)]))
+    parts += map(escape, filter(None, [summary_text.describe_totals(view), *summary_text.run_notes(view)]))
+    if view.cells:
+        parts += _table_with_notes(build_table(view.cells, is_planned=view.covers_system))
+    cells = {cell.experiment: cell for cell in view.cells}
+    cards = []
+    for number, weakness in enumerate(summary.weaknesses, start=1):
+        cards += _card(f"{number:3}. ", weakness, [cells[name] for name in weakness.experiments])
+    parts += _section(summary_text.WEAKNESSES_TITLE, cards)
     changes = [
         f"[{_CHANGE_STYLES[change.kind]}]{line}[/]"
         for change in summary.changes
         for line in _hanging(_GAP, summary_text.change_line(change))
     ]
-    parts += _section(summary_text.CHANGES_TITLE, changes)
-    gaps = [line for gap in summary_text.describe_gaps(view) for line in _hanging(_GAP, gap)]
-    parts += _section(summary_text.GAPS_TITLE, gaps)
-    failures = []
-    for number, failure in enumerate(summary.failures, start=1):
-        style = _CELL_STYLES[CellStatus.ACCEPTED if failure.is_accepted else CellStatus.FAILED]
-        subject = summary_text.failure_subject(failure)
-        failures += _advised(f"{number:3}. ", subject, failure.text, failure.fix, style)
-    parts += _section(summary_text.FAILURES_TITLE, failures)
-    if view.cells:
-        parts += _table_with_notes(build_table(view.cells, is_planned=view.covers_system))
+    trend = _hanging(_GAP, summary_text.describe_trend(summary.trend) or "")
+    parts += _section(summary_text.CHANGES_TITLE, [*changes, *trend])
+    parts += _section(summary_text.GAPS_TITLE, _indented(summary_text.describe_gaps(view)))
     remarks = [line for remark in summary_text.other_remarks(view) for line in _advised(_GAP, *remark, "bold")]
-    return [*parts, *_section(summary_text.REMARKS_TITLE, remarks)]
+    parts += _section(summary_text.REMARKS_TITLE, remarks)
+    return [*parts, *_section(summary_text.RESTARTS_TITLE, _indented(summary_text.restart_notes(view)))]
+
+
+def _card(lead: str, weakness: Weakness, cells: Sequence[MatrixCell]) -> list[str]:
+    style = _CELL_STYLES[CellStatus.ACCEPTED if weakness.is_accepted else CellStatus.FAILED]
+    mark = " (accepted)" if weakness.is_accepted else " (new)" if weakness.is_new else ""
+    paragraphs = [
+        f"{weakness.action} {weakness.impact}",
+        " ".join(filter(None, ("To do:", weakness.urgent_step, weakness.fix))),
+        f"Evidence: {weakness.evidence}",
+        # The table may wrap a label, but here it shares a line with the cell's subject.
+        *(f"{cell_subject(cell.position)}: {describe_outcome(cell)}" for cell in cells),
+    ]
+    title = [f"[{style}]{line}[/]" for line in _hanging(lead, f"{weakness.title}{mark}.")]
+    return [*title, *_indented(paragraphs, " " * len(lead))]
+
+
+def _indented(paragraphs: Sequence[str], margin: str = _GAP) -> list[str]:
+    return [line for paragraph in paragraphs for line in _hanging(margin, paragraph)]
 
 
 def _section(title: str, lines: Sequence[str]) -> list[str]:

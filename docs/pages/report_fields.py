@@ -7,8 +7,9 @@ from msgspec import Struct
 
 from docs.pages.docstrings import docstring_summary, name_table_section, type_sections
 from raftchaos.analytics.results.moved import ReturnState
-from raftchaos.client.messages.suite_summary import ChangeKind, SuiteSummary
+from raftchaos.client.messages.suite_summary import ChangeKind, LinkStatus, SuiteSummary, Weakness
 from raftchaos.experiments.cells import (
+    Aftermath,
     CellFigures,
     CellFinding,
     CellOutcome,
@@ -20,6 +21,7 @@ from raftchaos.experiments.cells import (
     MatrixCell,
     PastResult,
     Weakening,
+    WeaknessCause,
 )
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.verdicts.results.diagnosis import Diagnosis
@@ -35,9 +37,13 @@ _SECTIONS: Final[dict[str, type[Struct | StrEnum]]] = {
     "matrix: weakening": Weakening,
     "matrix: weakening.worse": Figure,
     "matrix: earlier": PastResult,
+    "matrix: aftermath": Aftermath,
+    "matrix: cause": WeaknessCause,
     "suiteRun.summary": SuiteSummary,
     "suiteRun.summary: changes.kind": ChangeKind,
     "suiteRun.summary: failures.harm": Harm,
+    "suiteRun.summary: weaknesses": Weakness,
+    "suiteRun.summary: links.status": LinkStatus,
     "suiteRun.summary: cells.status": CellStatus,
     "movedMetrics.metrics: state": ReturnState,
 }

@@ -50,7 +50,7 @@ class Figure(Struct, frozen=True):
     """A drawing that only HTML can show, either as a block or within a line."""
 
     markup: Markup
-    alternative: CodeBlock | Paragraph | None = None
+    alternative: CodeBlock | Paragraph | Table | None = None
     """What Markdown shows in the place of a figure that is a block."""
 
 
@@ -109,6 +109,13 @@ class HtmlOnly(Struct, frozen=True):
     block: Block
 
 
+class Group(Struct, frozen=True):
+    """Blocks that HTML lays out together."""
+
+    blocks: Sequence[Block]
+    css_class: str
+
+
 class Section(Struct, frozen=True):
     """Blocks under a heading."""
 
@@ -118,7 +125,7 @@ class Section(Struct, frozen=True):
     css_class: str | None = None
 
 
-type Block = Paragraph | CodeBlock | BulletList | Table | Facts | Figure | Folded | HtmlOnly | Section
+type Block = Paragraph | CodeBlock | BulletList | Table | Facts | Figure | Folded | HtmlOnly | Group | Section
 
 
 class Conclusion(Struct, frozen=True):
@@ -126,6 +133,9 @@ class Conclusion(Struct, frozen=True):
 
     verdict: Verdict
     explanation: str
+    details: Sequence[Block] = ()
+    aside: Block | None = None
+    """A picture that HTML puts beside the sentences, which it then sets as the page's headline."""
 
 
 class Document(Struct, frozen=True, kw_only=True):

@@ -64,12 +64,12 @@ def restore_state(names: str) -> str:
 
 def keep_reconnecting(names: str) -> str:
     """Return the fix for a client that has given up."""
-    return (
-        f"Let the client for {names} reconnect without a limit on its attempts, and limit its backoff and the "
-        "time for which a circuit breaker stays open. Check that its pool discards a closed connection, and that no "
-        "error ends the thread or task that uses it. If the client pauses for longer on purpose, raise "
-        "`recoveryTimeoutSeconds`."
-    )
+    return f"Let the client for {names} go on trying to reconnect, without a limit on its attempts."
+
+
+def find_delay(names: str) -> str:
+    """Return the next step for a service that recovers late, when no fix is known because the cause is not."""
+    return f"The cause is unknown. Find in the service's log what it was waiting for after {names} was back."
 
 
 def resume_work(names: str) -> str:
@@ -81,33 +81,25 @@ def resume_work(names: str) -> str:
 
 
 def leave_old_connections(names: str) -> str:
-    """Return the fix for a client that stays with a server which is gone, or is no longer the primary."""
-    example = ", such as libpq's `tcp_user_timeout`" if _POSTGRESQL_NAME.search(names) else ""
-    return (
-        f"Give idle connections to {names} a heartbeat or a TCP keep-alive of about 30 s, and calls a timeout that the "
-        f"client enforces{example}. Discard a connection after a timeout or a read-only error, and look up the address "
-        "again."
-    )
+    """Return the fix for a client that stays with a server which is gone."""
+    return f"{_give_up_silent_connections(names)} An idle one needs a heartbeat for that, about every 30 s."
 
 
 def limit_unacknowledged_data(names: str) -> str:
     """Return the fix for a client that waits for a server which has not even acknowledged its call."""
-    is_postgresql = _POSTGRESQL_NAME.search(names)
-    driver = " For PostgreSQL's libpq, add `tcp_user_timeout=10000`." if is_postgresql else ""
-    server_limit = ", such as `statement_timeout`" if is_postgresql else ""
-    return (
-        f"Give calls to {names} a timeout that the client enforces, or set TCP_USER_TIMEOUT on its sockets, and then "
-        f"connect again.{driver} TCP's keep-alive does not help while a call is unacknowledged, nor does a limit of "
-        f"the server{server_limit}."
-    )
+    driver = " With PostgreSQL's libpq, `tcp_user_timeout=10000` does that." if _POSTGRESQL_NAME.search(names) else ""
+    return f"{_give_up_silent_connections(names)}{driver}"
+
+
+def _give_up_silent_connections(names: str) -> str:
+    return f"Close a connection to {names} when a call on it gets no reply within seconds, and open a new one."
 
 
 def send_http2_pings(names: str) -> str:
     """Return the fix for a client that keeps a dead HTTP/2 connection, on which only single calls time out."""
     return (
         f"Let the HTTP/2 connection to {names} send pings, and close it if one gets no reply. For gRPC, set the "
-        "channel's `grpc.keepalive_time_ms` and `grpc.keepalive_timeout_ms`, and let the server permit that rate. "
-        "A deadline ends only the call, and keeps the dead connection."
+        "channel's `grpc.keepalive_time_ms` and `grpc.keepalive_timeout_ms`."
     )
 
 
@@ -115,16 +107,13 @@ def use_other_instances(names: str) -> str:
     """Return the advice for a client that keeps calling the one instance of a dependency that is lost."""
     return (
         f"Give the client all instances of {names}, and make it try the next one after a timeout as well as after a "
-        "refused connection. Keep calls away from an instance that has just failed, or check its health with a request."
+        "refused connection."
     )
 
 
 def use_other_name_servers() -> str:
     """Return the advice for a service that suffers while the first of its name servers is lost."""
-    return (
-        "Make lookups turn to the next name server sooner, as with `options timeout:1` in /etc/resolv.conf, "
-        "or use a local caching resolver, which remembers the server that answers."
-    )
+    return "Make lookups turn to the next name server sooner, as with `options timeout:1` in /etc/resolv.conf."
 
 
 def end_retry_storm(names: str) -> str:
@@ -209,11 +198,13 @@ def report_failure(names: str) -> str:
 
 
 def keep_jobs(names: str) -> str:
-    """Return the fix for a service that loses or repeats work that it has accepted."""
-    return (
-        f"Acknowledge a job only when its result is stored, and retry it after {errors_from(names)}. Give each job an "
-        "idempotency key, so that a retry does no harm."
-    )
+    """Return the fix for a service that loses work that it has accepted."""
+    return f"Acknowledge a job only when its result is stored, and retry it after {errors_from(names)}."
+
+
+def make_idempotent() -> str:
+    """Return the fix for a service that repeats work."""
+    return "Give each job or write an idempotency key, so that a retry does no harm."
 
 
 def correct_status(names: str, status: str, *, is_redirect: bool) -> str:

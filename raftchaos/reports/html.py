@@ -5,6 +5,7 @@ The page loads nothing from any host. Its Content Security Policy allows only it
 
 import base64
 import hashlib
+import re
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, assert_never
@@ -17,6 +18,12 @@ from raftchaos.reports.text import VERDICT_SYMBOLS
 STYLE: Final = Markup(Path(__file__).with_name("page.css").read_text())
 _SCRIPT: Final = Markup(Path(__file__).with_name("page.js").read_text())
 _NOTHING: Final = Markup()
+COLORS: Final[dict[str, str]] = dict(reversed(re.findall(r"--(\w+): (#\w+)", STYLE)))
+"""The colors of the light theme, by CSS variable name.
+
+The light theme comes first in the style sheet, so the matches are reversed to let its values win. Each shape also gets
+its color as an SVG attribute, because CI servers strip the styles from reports and the shape would then be black.
+"""
 
 
 def _csp_hash(text: str) -> str:
@@ -61,13 +68,15 @@ def render_html(document: model.Document) -> str:
 
 def _verdict_box(conclusion: model.Conclusion) -> Markup:
     verdict = conclusion.verdict
-    return tag(
+    box = tag(
         "div",
         tag("p", tag("span", VERDICT_SYMBOLS[verdict], aria_hidden="true"), f" {verdict}", class_="word"),
         tag("p", conclusion.explanation, id="sentence"),
+        _blocks(conclusion.details, level=2),
         class_=f"verdict {verdict}",
         id="verdict",
     )
+    return box if conclusion.aside is None else tag("div", box, _block(conclusion.aside, level=2), class_="top")
 
 
 def _blocks(blocks: Sequence[model.Block], level: int) -> Markup:
@@ -91,6 +100,8 @@ def _block(block: model.Block, level: int) -> Markup:
             return block.markup
         case model.Folded():
             return _folded(block.label, _blocks(block.blocks, level), block.css_class)
+        case model.Group():
+            return _unless_empty("div", _blocks(block.blocks, level), block.css_class)
         case model.HtmlOnly():
             return _block(block.block, level)
         case model.Section():

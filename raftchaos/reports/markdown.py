@@ -14,9 +14,10 @@ _MIN_FENCE_LENGTH: Final = 3
 
 def render_markdown(document: model.Document) -> str:
     """Return the document without the parts that only HTML shows."""
-    blocks = [model.Paragraph(document.description), document.facts, *document.sections]
-    if document.conclusion is not None:
-        blocks.insert(0, model.Paragraph(model.Strong(document.conclusion.explanation)))
+    blocks: list[model.Block] = [model.Paragraph(document.description), document.facts, *document.sections]
+    if conclusion := document.conclusion:
+        aside = [] if conclusion.aside is None else [conclusion.aside]
+        blocks = [model.Paragraph(model.Strong(conclusion.explanation)), *conclusion.details, *aside, *blocks]
     return _separated([f"# {_text(document.title)}", _blocks(blocks, level=2)]) + "\n"
 
 
@@ -46,7 +47,7 @@ def _block(block: model.Block, level: int) -> str:
             return _line(" · ".join(f"{label}: {value}" for label, value in block.values.items() if value))
         case model.Figure():
             return "" if block.alternative is None else _block(block.alternative, level)
-        case model.Folded():
+        case model.Folded() | model.Group():
             return _blocks(block.blocks, level)
         case model.HtmlOnly():
             return ""

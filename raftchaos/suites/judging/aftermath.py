@@ -5,9 +5,8 @@ from typing import Final
 
 from raftchaos.experiments.cells import Aftermath, CellFinding
 from raftchaos.experiments.probe_summaries import RequestCounts
-from raftchaos.suites.judging.user_harm import user_watchers
+from raftchaos.suites.judging.user_harm import job_watchers, user_watchers
 from raftchaos.verdicts.results.report import TaskReport
-from raftchaos.verdicts.results.timeline import WatcherRole
 
 _LASTING_FINDINGS: Final = (
     CellFinding.STAYED_BROKEN,
@@ -44,9 +43,7 @@ def measure_aftermath(report: TaskReport, finding: CellFinding | None, counted_a
     watchers = user_watchers(report, counted_at)
     failed = total(watcher.failed for watcher in watchers)
     late = total(watcher.late for watcher in watchers)
-    audits = [
-        watcher for watcher in report.timeline.watchers if watcher.role is WatcherRole.AUDIT and any(watcher.done)
-    ]
+    audits = job_watchers(report)
     return Aftermath(
         fault_seconds=max(1, round((fault_end_ms - fault.start_ms) / 1000)),
         seconds=round((end_ms - start_ms) / 1000),

@@ -71,6 +71,13 @@ def user_watchers(report: TaskReport, counted_at: str | None) -> list[WatcherSer
     return [*tested[-1:], *(series for series in watchers if series.role is WatcherRole.OTHER_INSTANCES)]
 
 
+def job_watchers(report: TaskReport) -> list[WatcherSeries]:
+    """Return the audits that have followed their jobs. Without a `service` probe, an audit only reads at the end."""
+    watchers = report.timeline.watchers if report.timeline else ()
+    follows_jobs = any(series.service is not None for series in watchers)
+    return [series for series in watchers if series.role is WatcherRole.AUDIT and follows_jobs]
+
+
 class _Severity(NamedTuple):
     bad: int
     total: int

@@ -5,7 +5,8 @@ from typing import assert_never
 from msgspec.structs import asdict, replace
 
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import CellFinding, MatrixCell, RestartEffect
+from raftchaos.experiments.cells import AuditCounts, CellFinding, MatrixCell, RestartEffect
+from raftchaos.experiments.reasons.assertions import WritesVerified
 from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, FaultMissedService
 from raftchaos.experiments.reasons.steady_state import FaultsSurvived
 from raftchaos.reports import fixes
@@ -41,8 +42,21 @@ def with_words(cell: MatrixCell, grounds: Grounds | None) -> MatrixCell:
         explanation=_explanation(grounds, cell.finding),
         advice=_advice(grounds),
         cause=seen_cause(grounds.cause) if grounds.verdict is Verdict.FAILED else None,
+        audit=_audit_counts(grounds) if cell.finding is CellFinding.LOST_WRITES else None,
         inapplicable_step=next((describe(reason, plain=True) for reason in left_out_steps), None),
     )
+
+
+def _audit_counts(grounds: Grounds) -> AuditCounts | None:
+    for reason in grounds.explanation.reasons:
+        if isinstance(reason, WritesVerified) and (reason.lost or reason.duplicated or reason.out_of_order):
+            return AuditCounts(
+                accepted=reason.confirmed,
+                lost=reason.lost.count if reason.lost else 0,
+                duplicated=reason.duplicated.count if reason.duplicated else 0,
+                reordered=reason.out_of_order.count if reason.out_of_order else 0,
+            )
+    return None
 
 
 def _explanation(grounds: Grounds, finding: CellFinding | None) -> str:

@@ -1,4 +1,4 @@
-"""Render a suite run in each format: its summary, its table, and then the reports of its experiments."""
+"""Render a suite run in each format: its own results, and then the reports of its experiments."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -15,7 +15,7 @@ from raftchaos.verdicts.results.report import FORMAT_VERSION, TaskReport
 def render_suite_run(view: SuiteRunView, form: str, reports: Sequence[TaskReport] = ()) -> str:
     """Return one document in the format named `form`, a key of `raftchaos.reports.formats.FORMATS`.
 
-    `reports` add the details of the run's tasks. The summary and the table need none of them.
+    `reports` add the details of the run's tasks. Only the charts and those details need them.
     """
     return render_format(
         form,

@@ -37,6 +37,11 @@ def describe_change(cell: MatrixCell, earlier: PastResult) -> str:
     return f"now {present}; {_past_text(earlier)}"
 
 
+def describe_earlier(earlier: PastResult) -> str:
+    """Return a sentence on the result that a cell had before."""
+    return f"Before, {_past_text(earlier)}."
+
+
 def status_notes(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> list[str]:
     """Return the notes on earlier results and accepted failures, and on the cells that a broken service has blocked.
 
@@ -51,9 +56,9 @@ def status_notes(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> li
     if any(map(_passes_after_failure, cells)):
         notes.append("One pass does not show that a failure is fixed: some, such as a lost job, depend on timing.")
     if any(cell.is_carried_over for cell in cells):
-        notes.append("A cell with an age was not tested in this run, and shows its standing result.")
+        notes.append("A test that was not part of this run shows its latest result.")
     if any(cell.is_of_earlier_release for cell in cells):
-        notes.append('"Old release" means that the service has been released again since, so its cells run first.')
+        notes.append('"Old release" means that the service has been released again since, so its tests run first.')
     acceptance = "its entry under `accepted` in the suite's file" if is_planned else "its acceptance"
     for cell in cells:
         if cell.is_weaker and not cell.is_newly_weaker and cell.figures and cell.weakening:

@@ -56,8 +56,9 @@ def run_suites(view: SuiteRunView, reports: Sequence[TaskReport]) -> list[Suite]
 
     summary_lines = [
         summary_text.run_headline(view),
-        summary_text.headline(view.counts),
+        *filter(None, [summary_text.describe_totals(view)]),
         *summary_text.run_notes(view),
+        *summary_text.restart_notes(view),
         *summary_text.describe_gaps(view),
     ]
     all_cases = [*cases, *(case for suite in other_suites for case in suite.cases)]

@@ -1,12 +1,13 @@
 """The few words in each cell of the result matrix. A pass and a failure never have the same label."""
 
 import re
+from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Final
 
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import CellOutcome, CellPosition, CellStatus, FaultKind, Harm, MatrixCell, PastResult
-from raftchaos.experiments.suite_plan import EVENTS_OF_FAULTS
+from raftchaos.experiments.suite_plan import EVENTS_OF_FAULTS, CellEvent
 
 EVENT_LABELS: Final = {FaultKind(fault): event.value for fault, event in EVENTS_OF_FAULTS.items()}
 CUT_OFF_LABEL: Final = "cut off"
@@ -40,9 +41,15 @@ _HARM_LABELS: Final = {
 }
 
 
+def row_name(service: str, dependency: str | None, *, has_pods: bool = False) -> str:
+    """Return the name of a link, or that of the row for a service's own instances."""
+    own_part = "its pods" if has_pods else CellEvent.ONE_INSTANCE
+    return on_one_line(f"{service}: {own_part}" if dependency is None else f"{service} → {dependency}")
+
+
 def event_label(position: CellPosition) -> str:
     """Return the name of a cell's column."""
-    is_cut_off = position.dependency is None and position.fault is FaultKind.DOWN
+    is_cut_off = position.is_cut_off and position.fault is FaultKind.DOWN
     return CUT_OFF_LABEL if is_cut_off else EVENT_LABELS[position.fault]
 
 
@@ -60,22 +67,36 @@ def describe_outcome(cell: MatrixCell) -> str:
     """Return the outcome of a cell with what qualifies it, such as "recovered, restarted (65 s), 14 errors"."""
     if cell.status is CellStatus.OUTDATED:
         return f"outdated, {describe_age(cell)}"
-    label = outcome_words(cell)
-    if cell.harm is not None and cell.outcome is CellOutcome.UNKNOWN:
-        label += ", recovery unknown"
-    if cell.restarts and cell.harm is not Harm.CRASHED:
-        label += ", restarted"
+    label = ", ".join([outcome_words(cell), *_qualifiers(cell)])
     if cell.outage_seconds is not None:
         label += f" ({cell.outage_seconds:g} s)"
+    age = [describe_age(cell)] if cell.is_carried_over else []
+    return ", ".join([label, *_costs(cell), *age])
+
+
+def outcome_details(cell: MatrixCell) -> list[str]:
+    """Return the parts of `describe_outcome` that follow its first words, without the times."""
+    return [*_qualifiers(cell), *_costs(cell)]
+
+
+def _qualifiers(cell: MatrixCell) -> Iterator[str]:
+    if cell.harm is not None and cell.outcome is CellOutcome.UNKNOWN:
+        yield "recovery unknown"
+    if cell.restarts and cell.harm is not Harm.CRASHED:
+        yield "restarted"
+
+
+def _costs(cell: MatrixCell) -> Iterator[str]:
+    if cell.harm is not None and cell.aftermath is not None and cell.aftermath.have_jobs_stopped:
+        yield "jobs stopped"
     # The errors of a service that has survived are its usual ones.
     if cell.requests is not None and cell.outcome is not CellOutcome.SURVIVED:
         if cell.requests.failed:
-            label += ", 1 error" if cell.requests.failed == 1 else f", {cell.requests.failed} errors"
+            yield "1 error" if cell.requests.failed == 1 else f"{cell.requests.failed} errors"
         if cell.requests.late:
-            label += f", {cell.requests.late} late"
+            yield f"{cell.requests.late} late"
     if cell.is_weaker:
-        label += ", weaker"
-    return f"{label}, {describe_age(cell)}" if cell.is_carried_over else label
+        yield "weaker"
 
 
 def describe_age(cell: MatrixCell) -> str:
@@ -83,7 +104,7 @@ def describe_age(cell: MatrixCell) -> str:
     if cell.age_ms is not None:
         seconds = cell.age_ms // 1000
         age = next(
-            (f"{seconds // length} {unit} ago" for unit, length in _AGE_UNITS if seconds >= length), "just before"
+            (f"{seconds // length} {unit} ago" for unit, length in _AGE_UNITS if seconds >= length), "under 1 min ago"
         )
     elif cell.ended_ms is not None:
         age = f"on {datetime.fromtimestamp(cell.ended_ms / 1000, UTC):%Y-%m-%d}"

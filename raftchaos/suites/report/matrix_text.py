@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
+from raftchaos.client.messages.suite_summary import LinkResult
 from raftchaos.common.text import format_names
 from raftchaos.experiments.cells import (
     WORKLOAD_FAULTS,
@@ -13,7 +14,6 @@ from raftchaos.experiments.cells import (
     MatrixCell,
     RestartEffect,
 )
-from raftchaos.experiments.suite_plan import CellEvent
 from raftchaos.reports import fixes
 from raftchaos.reports.text import count_of
 from raftchaos.suites.report.history_text import status_notes
@@ -26,17 +26,18 @@ from raftchaos.suites.report.labels import (
     event_label,
     on_one_line,
     outcome_words,
+    row_name,
 )
+from raftchaos.suites.report.links import link_results
 from raftchaos.suites.report.weakness_fixes import urgent_step
 from raftchaos.verdicts.wording.service_sentences import describe_requests
 
-TITLE: Final = "Dependencies against faults"
+TITLE: Final = "Results of all tests"
 NO_EXPERIMENT: Final = "-"
 """The label of an event that `init` or the user has left out."""
+_OWN_EVENT_LABELS: Final = (CUT_OFF_LABEL, *(EVENT_LABELS[fault] for fault in WORKLOAD_FAULTS))
 _MAX_WAITING_ROWS: Final = 12
 """If more rows than this have nothing but "not run", they would hide the results, so a note counts them."""
-_OWN_EVENTS: Final = (CUT_OFF_LABEL, CellEvent.EVICTION, CellEvent.ROLLOUT)
-"""The events that happen to a service itself, and to none of its links."""
 _EXPLANATIONS: Final[Mapping[CellFinding | None, str]] = {
     CellFinding.SLOW_FAILOVER: "checks failed or were too slow, although other instances were running",
     CellFinding.NO_OPEN_CONNECTION: "no connection was open when the failover began",
@@ -64,8 +65,32 @@ class MatrixTable(NamedTuple):
     """Sentences that belong below the table."""
 
 
-def build_table(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> MatrixTable:
-    """Return a row for each dependency and then for the service's own instance, and a column for each event.
+class MatrixRow(NamedTuple):
+    """A link with its cells."""
+
+    link: LinkResult
+    places: list[list[MatrixCell]]
+    """The cells for each event. Several experiments may share a place."""
+
+    @property
+    def name(self) -> str:
+        """The text at the start of the row."""
+        has_pods = any(cell.position.fault in WORKLOAD_FAULTS for place in self.places for cell in place)
+        return row_name(self.link.service, self.link.dependency, has_pods=has_pods)
+
+
+class MatrixGrid(NamedTuple):
+    """The cells in their rows and columns."""
+
+    events: list[str]
+    rows: list[MatrixRow]
+    """The worst comes first."""
+    notes: list[str]
+    """Sentences that belong below the table."""
+
+
+def build_grid(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> MatrixGrid:
+    """Return a row for each link and for each service's own instances, and a column for each event.
 
     Args:
         is_planned: Whether the cells are planned from a suite's file. Advice then names that file, here and below.
@@ -73,25 +98,42 @@ def build_table(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> Mat
     subjects = {(cell.position.service, cell.position.dependency) for cell in cells}
     waiting = subjects - {(cell.position.service, cell.position.dependency) for cell in cells if not _is_waiting(cell)}
     hidden = waiting if len(waiting) > _MAX_WAITING_ROWS else set()
-    subjects -= hidden
     present_events = {event_label(cell.position) for cell in cells}
     events = [event for event in (*EVENT_LABELS.values(), CUT_OFF_LABEL) if event in present_events]
     cells_at = defaultdict(list)
     for cell in cells:
         cells_at[cell.position.service, cell.position.dependency, event_label(cell.position)].append(cell)
-    with_pods = {cell.position.service for cell in cells if cell.position.fault in WORKLOAD_FAULTS}
-    rows = []
-    statuses = []
-    for service, dependency in sorted(subjects, key=lambda subject: (subject[0], subject[1] is None, subject[1])):
-        places = [cells_at[service, dependency, event] for event in events]
-        labels = [_place_label(place, dependency, event) for place, event in zip(places, events, strict=True)]
-        rows.append([_row_name(service, dependency, has_pods=service in with_pods), *labels])
-        statuses.append([None, *map(_most_urgent_status, places)])
-    has_gaps = any(NO_EXPERIMENT in row for row in rows)
+    rows = [
+        MatrixRow(link, [cells_at[link.service, link.dependency, event] for event in events])
+        for link in link_results(cells)
+        if (link.service, link.dependency) not in hidden
+    ]
+    has_gaps = any(
+        not place and gap_label(row.link.dependency, event)
+        for row in rows
+        for event, place in zip(events, row.places, strict=True)
+    )
     notes = _notes(cells, has_gaps=has_gaps, is_planned=is_planned)
     if hidden:
-        notes.insert(0, f"Not shown: {count_of(len(hidden), 'row')} in which no cell has run yet.")
-    return MatrixTable(["dependency", *events], rows, statuses, list(map(on_one_line, notes)))
+        notes.insert(0, f"Not shown: {count_of(len(hidden), 'row')} in which no test has run yet.")
+    return MatrixGrid(events, rows, list(map(on_one_line, notes)))
+
+
+def build_table(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> MatrixTable:
+    """Return the grid of some cells in plain text."""
+    return as_table(build_grid(cells, is_planned=is_planned))
+
+
+def as_table(grid: MatrixGrid) -> MatrixTable:
+    """Return a grid in plain text."""
+    rows = []
+    statuses = []
+    for row in grid.rows:
+        link, places = row
+        labels = [_place_label(place, link.dependency, event) for place, event in zip(places, grid.events, strict=True)]
+        rows.append([row.name, *labels])
+        statuses.append([None, *map(_most_urgent_status, places)])
+    return MatrixTable(["dependency", *grid.events], rows, statuses, grid.notes)
 
 
 def _is_waiting(cell: MatrixCell) -> bool:
@@ -100,15 +142,14 @@ def _is_waiting(cell: MatrixCell) -> bool:
 
 
 def _place_label(cells: Sequence[MatrixCell], dependency: str | None, event: str) -> str:
-    """Return the text at a place in the table. It is blank where no experiment is to be expected."""
     if cells:
         return "; ".join(map(cell_label, cells))
-    return "" if dependency is None or event in _OWN_EVENTS else NO_EXPERIMENT
+    return gap_label(dependency, event)
 
 
-def _row_name(service: str, dependency: str | None, *, has_pods: bool) -> str:
-    own_part = "its pods" if has_pods else CellEvent.ONE_INSTANCE
-    return on_one_line(f"{service}: {own_part}" if dependency is None else f"{service} → {dependency}")
+def gap_label(dependency: str | None, event: str) -> str:
+    """Return the text at a place without a cell. It is blank where no experiment is to be expected."""
+    return "" if dependency is None or event in _OWN_EVENT_LABELS else NO_EXPERIMENT
 
 
 def _most_urgent_status(cells: Sequence[MatrixCell]) -> CellStatus | None:
@@ -118,7 +159,8 @@ def _most_urgent_status(cells: Sequence[MatrixCell]) -> CellStatus | None:
 
 def cell_subject(position: CellPosition) -> str:
     """Return the row and the column of a cell, such as "shop → redis, short outage"."""
-    return f"{_row_name(position.service, position.dependency)}, {event_label(position)}"
+    name = row_name(position.service, position.dependency, has_pods=position.fault in WORKLOAD_FAULTS)
+    return f"{name}, {event_label(position)}"
 
 
 def _list_cells(cells: Sequence[MatrixCell]) -> str:
@@ -130,10 +172,10 @@ def _notes(cells: Sequence[MatrixCell], *, has_gaps: bool, is_planned: bool) -> 
     if any(cell.requests is not None and cell.requests.bad for cell in cells):
         notes[0] += " The counts are of the requests that failed or were late."
     if any(cell.has_changed or cell.is_newly_weaker for cell in cells):
-        notes.append(f"A {CHANGED_MARK} marks a cell that has changed.")
+        notes.append(f"A {CHANGED_MARK} marks a result that has changed.")
     notes += status_notes(cells, is_planned=is_planned)
     if has_gaps and is_planned:
-        notes.append(f"A {NO_EXPERIMENT} has no cell, and `raftchaos suite plan` says why.")
+        notes.append(f"A {NO_EXPERIMENT} has no test, and `raftchaos suite plan` says why.")
     elif has_gaps:
         notes.append(
             f"A {NO_EXPERIMENT} was not tested, because it has no experiment. `init` says why it leaves one out."
@@ -213,12 +255,12 @@ def _advice_for_suite_file(cell: MatrixCell) -> str | None:
         case CellFinding.UNHEALTHY_BEFORE if cell.advice is None and cell.restart_effect is None:
             return f"Repair or restart {cell.blamed_service}. If it is healthy, correct the URLs in the suite's file."
         case CellFinding.SLOW_BEFORE:
-            return "Repeat the cell when the service is less busy."
+            return "Repeat the test when the service is less busy."
         case CellFinding.NOT_OBSERVED:
             return f"Add a URL that needs {cell.position.dependency or service} to the `checks` in the suite's file."
         case CellFinding.NO_OPEN_CONNECTION:
             return (
-                f"If {service} connects for each call, list the cell under `skip` in the suite's file. "
+                f"If {service} connects for each call, list the test under `skip` in the suite's file. "
                 "Otherwise repeat it under load."
             )
         case _:

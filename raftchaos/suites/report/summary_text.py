@@ -11,7 +11,7 @@ from raftchaos.common.text import format_names
 from raftchaos.common.verdict import EXIT_CODES, Verdict
 from raftchaos.experiments.cells import CellStatus, MatrixCell, RestartEffect
 from raftchaos.experiments.suites import StopReason, SuiteCounts, SystemPart
-from raftchaos.reports.text import count_of
+from raftchaos.reports.text import count_of, format_count
 from raftchaos.suites.report.labels import on_one_line
 from raftchaos.suites.report.matrix_text import Remark, cell_subject, remarks
 from raftchaos.suites.report.refusal_text import advise_on_refusal
@@ -19,7 +19,9 @@ from raftchaos.suites.report.refusal_text import advise_on_refusal
 CHANGES_TITLE: Final = "What has changed"
 GAPS_TITLE: Final = "Untested and gone"
 FAILURES_TITLE: Final = "Failures, the most harmful first"
-REMARKS_TITLE: Final = "Other cells to look at"
+WEAKNESSES_TITLE: Final = "Weaknesses, the worst for the users first"
+REMARKS_TITLE: Final = "Other tests to look at"
+RESTARTS_TITLE: Final = "Restarts"
 FAULT_LEFT: Final = "A fault of this run may still be active. Run `raftchaos fault list`."
 _MAX_TREND_POINTS: Final = 8
 """About as many shares as fit on one line of a terminal."""
@@ -52,6 +54,11 @@ def run_headline(view: SuiteRunView) -> str:
 
     An unfinished run gives its progress instead, and one that has tested nothing gives the reason.
     """
+    return " ".join(filter(None, (main_sentence(view), change_sentence(view))))
+
+
+def main_sentence(view: SuiteRunView) -> str:
+    """Return the start of `run_headline`."""
     if view.progress is not None:
         progress = f"The run has not finished: {view.progress.done} of {view.progress.total} tests are done."
         own = Counter(cell.status for cell in view.cells if not cell.is_carried_over)
@@ -64,16 +71,21 @@ def run_headline(view: SuiteRunView) -> str:
         return f"{progress} So far, {results}." if results else progress
     if refusal := view.failed_check or _leading_refusal(view):
         return f"No test has run: {refusal}."
-    if not (view.cells and view.counts.tested and view.counts.applicable):
+    if not _has_own_results(view):
         return headline(view.counts)
-    return " ".join(filter(None, (_describe_weaknesses(view), _describe_changes(view.summary.changes))))
+    return _describe_weaknesses(view)
+
+
+def change_sentence(view: SuiteRunView) -> str | None:
+    """Return the second sentence of `run_headline`, or None if it has none."""
+    return _describe_changes(view.summary.changes) if _has_own_results(view) else None
 
 
 def _describe_weaknesses(view: SuiteRunView) -> str:
     counts = view.counts
     weaknesses = [weakness for weakness in view.summary.weaknesses if not weakness.is_accepted]
     if len(weaknesses) > 1:
-        return f"{weaknesses[0].title}, the worst of {len(weaknesses)} weaknesses."
+        return f"{weaknesses[0].title} (the worst of {len(weaknesses)} weaknesses)."
     if weaknesses:
         return f"{weaknesses[0].title}."
     if failed := [
@@ -119,6 +131,15 @@ def _leading_refusal(view: SuiteRunView) -> str | None:
     return next(iter(_refusals(view)), None)
 
 
+def describe_totals(view: SuiteRunView) -> str | None:
+    """Return the counts of a finished run, unless its `run_headline` has to stand in for them."""
+    return headline(view.counts) if _has_own_results(view) else None
+
+
+def _has_own_results(view: SuiteRunView) -> bool:
+    return view.progress is None and bool(view.cells and view.counts.tested and view.counts.applicable)
+
+
 def headline(counts: SuiteCounts) -> str:
     """Return the sentences with the share of a suite's cells that passed, and the numbers of the others."""
     uncounted = _list_counts(
@@ -134,7 +155,7 @@ def headline(counts: SuiteCounts) -> str:
             return "No test applies."
         return f"No test has a result that counts: {uncounted}." if counts.tested else "No test has run."
     share = format_share(counts.passed, counts.applicable)
-    sentences = [f"{counts.passed} of {count_of(counts.applicable, 'test')} passed ({share})."]
+    sentences = [f"{format_count(counts.passed)} of {count_of(counts.applicable, 'test')} passed ({share})."]
     if others := _list_counts({**_other_results(counts), "became weaker": counts.weaker}):
         sentences.append(f"{others}.")
     if uncounted:
@@ -193,7 +214,12 @@ def run_notes(view: SuiteRunView) -> list[str]:
         notes.append("The cluster has kept only the counts of this run.")
     if view.kept_count:
         notes.append(f"From the run {view.resumed_run}, it has kept {count_of(view.kept_count, 'result')}.")
-    return [*notes, *map(_describe_restart, view.restarts)]
+    return notes
+
+
+def restart_notes(view: SuiteRunView) -> list[str]:
+    """Return a sentence on each service that the run has restarted, or has tried to."""
+    return list(map(_describe_restart, view.restarts))
 
 
 def _describe_restart(restart: RestartView) -> str:

@@ -8,38 +8,39 @@ from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.common.text import format_names
-from raftchaos.experiments.cells import CellFinding, CellStatus, Harm, MatrixCell, WeaknessCause
+from raftchaos.experiments.cells import WORKLOAD_FAULTS, CellStatus, Harm, MatrixCell, WeaknessCause
+from raftchaos.experiments.reasons.service import Suspect
 from raftchaos.reports import fixes
 from raftchaos.suites.report.labels import on_one_line
 from raftchaos.suites.report.weaknesses import CellGroup
+from raftchaos.verdicts.wording.replacement_sentences import REPLACEMENT_ADVICE
 
 _PROGRAM: Final = re.compile(r"(?<![a-z])(nginx|pgbouncer)(?![a-z])(?![^/]*/)")
 """A program with settings of its own, in the name of a service. The name of a namespace says nothing."""
 _PROGRAM_FIXES: Final[dict[tuple[str | None, WeaknessCause], str]] = {
     ("nginx", WeaknessCause.OLD_ADDRESS): (
-        "Let {service} look up {dependency} again: set `resolver`, and name the host by a variable in `proxy_pass`."
+        "Let nginx look up {dependency} again: set `resolver`, and name the host by a variable in `proxy_pass`."
     ),
     ("nginx", WeaknessCause.NO_TIMEOUT): (
-        "Give {service} short timeouts for {dependency}, such as `proxy_connect_timeout 3s` and "
-        "`proxy_read_timeout 8s`."
+        "Give nginx short timeouts for {dependency}, such as `proxy_connect_timeout 3s` and `proxy_read_timeout 8s`."
     ),
     ("pgbouncer", WeaknessCause.SILENT_CONNECTIONS): (
-        "Set `tcp_user_timeout = 10000` in the `pgbouncer.ini` of {service}, so that it gives up a silent connection "
-        "after 10 s."
+        "Set `tcp_user_timeout = 10000` in `pgbouncer.ini`, so that a connection to {dependency} is given up after "
+        "10 s of silence."
     ),
 }
 _PROTOCOL_FIXES: Final[dict[tuple[str | None, WeaknessCause], str]] = {
     ("postgresql", WeaknessCause.SILENT_CONNECTIONS): (
-        "Let {service} give up a silent connection to {dependency}: with a driver that uses libpq, add "
-        "`tcp_user_timeout=10000` and `keepalives_idle=20` to its settings."
+        "Give up a connection to {dependency} that stays silent for 10 s: with a driver that uses libpq, add "
+        "`tcp_user_timeout=10000` to its connection settings."
     ),
     ("grpc", WeaknessCause.SILENT_CONNECTIONS): (
-        "Let the gRPC channel of {service} to {dependency} send pings: set `grpc.keepalive_time_ms` to 10000 and "
+        "Let the gRPC channel to {dependency} send pings: set `grpc.keepalive_time_ms` to 10000 and "
         "`grpc.keepalive_timeout_ms` to 5000."
     ),
-    ("grpc", WeaknessCause.NO_TIMEOUT): "Give each gRPC call of {service} to {dependency} a deadline of a few seconds.",
+    ("grpc", WeaknessCause.NO_TIMEOUT): "Give each gRPC call to {dependency} a deadline of a few seconds.",
     ("redis", WeaknessCause.NO_TIMEOUT): (
-        "Give the Redis client of {service} timeouts of about 1 s, both for connecting to {dependency} and for a reply."
+        "Give the Redis client timeouts of about 1 s, both for connecting to {dependency} and for a reply."
     ),
 }
 _GENERAL_FIXES: Final = {
@@ -50,6 +51,7 @@ _GENERAL_FIXES: Final = {
     WeaknessCause.NO_TIMEOUT: fixes.add_timeout,
     WeaknessCause.NO_BULKHEAD: fixes.add_bulkhead,
     WeaknessCause.LOST_WRITES: fixes.keep_jobs,
+    WeaknessCause.UNKNOWN_DELAY: fixes.find_delay,
 }
 _OTHER_CAUSES: Final = {
     WeaknessCause.WORK_NOT_RESUMED: (
@@ -62,6 +64,7 @@ _OTHER_CAUSES: Final = {
         "The service may set up something only once, such as a script, a subscription or an address.",
     ),
     WeaknessCause.SILENT_CONNECTIONS: (
+        "An idle connection also needs a heartbeat or a TCP keep-alive. The latter does not help a call that waits.",
         "The pool may take back a connection on which a call has timed out.",
         "The client may reconnect to an address that it has cached.",
     ),
@@ -69,6 +72,15 @@ _OTHER_CAUSES: Final = {
     WeaknessCause.NO_TIMEOUT: (
         "A timeout may not cover the wait for a free connection of the pool.",
         "Retries may multiply the timeout.",
+    ),
+    WeaknessCause.LOST_WRITES: (
+        "Whoever hands out the jobs may not take one back from a worker that it has lost.",
+        "A database may confirm a write before a replica has it.",
+    ),
+    WeaknessCause.UNKNOWN_DELAY: (
+        "The client may wait very long between its attempts to connect.",
+        "A circuit breaker may stay open.",
+        "The service may have to work off a backlog.",
     ),
     WeaknessCause.NO_BULKHEAD: ("The calls may have no timeout, or a long one.",),
 }
@@ -89,7 +101,7 @@ def fix_for(group: CellGroup) -> Fix:
     if cell.blamed_caller is None and dependency is not None:
         program = _program_of(group.service)
         template = _PROGRAM_FIXES.get((program, group.cause)) or _PROTOCOL_FIXES.get((cell.protocol, group.cause))
-    text = template.format(service=group.service, dependency=dependency) if template else _general_fix(group)
+    text = template.format(dependency=dependency) if template else _general_fix(group)
     return Fix(on_one_line(text), _OTHER_CAUSES.get(group.cause, ()))
 
 
@@ -103,11 +115,13 @@ def _general_fix(group: CellGroup) -> str:
     # A task that has seen the cause also knows its details, such as what a silent connection carried.
     if advice := next((cell.advice for cell in own_cells if cell.advice and cell.cause is group.cause), None):
         return advice
+    worst = group.cells[0]
+    if worst.audit is not None and worst.audit.duplicated and not worst.audit.lost:
+        return fixes.make_idempotent()
     names = dict.fromkeys(cell.position.dependency for cell in own_cells if cell.position.dependency)
     dependency = format_names(list(names)) or "a dependency"
-    if group.cause is not WeaknessCause.OTHER:
+    if group.cause in _GENERAL_FIXES:
         return _GENERAL_FIXES[group.cause](dependency)
-    worst = group.cells[0]
     return worst.advice or _fix_for_harm(worst, dependency)
 
 
@@ -116,9 +130,9 @@ def _fix_for_harm(cell: MatrixCell, dependency: str) -> str:
         return fixes.keep_running(dependency)
     if cell.harm is Harm.LEAKED:
         return fixes.close_old_client(dependency)
-    if cell.finding is CellFinding.RECOVERED_LATE:
-        return fixes.reconnect(dependency)
-    return fixes.try_other_instance() if cell.position.dependency is None else fixes.add_fallback(dependency)
+    if cell.position.fault in WORKLOAD_FAULTS:
+        return REPLACEMENT_ADVICE[Suspect.NO_PRE_STOP]
+    return fixes.try_other_instance() if cell.position.is_cut_off else fixes.add_fallback(dependency)
 
 
 def urgent_step(cell: MatrixCell, well_ms: int | None = None) -> str | None:

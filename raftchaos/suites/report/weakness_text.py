@@ -3,7 +3,16 @@
 from collections.abc import Mapping
 from typing import Final
 
-from raftchaos.experiments.cells import Aftermath, FaultKind, Harm, MatrixCell, RestartEffect
+from raftchaos.experiments.cells import (
+    WORKLOAD_FAULTS,
+    Aftermath,
+    AuditCounts,
+    FaultKind,
+    Harm,
+    MatrixCell,
+    RestartEffect,
+    WeaknessCause,
+)
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.reports.text import as_sentence, count_of, format_count, format_duration
 from raftchaos.suites.report.labels import event_label, on_one_line
@@ -46,14 +55,14 @@ _EVENTS: Final = {
         "if {service} starts while {dependency} is down",
         "restarted {service} while {dependency} was out of reach",
     ),
-    FaultKind.EVICTION: (
-        "when a pod of {service} is evicted",
-        "evicted a pod of {service}, as the drain of a node does",
-    ),
-    FaultKind.ROLLOUT: ("during a rollout of {service}", "replaced all pods of {service} with the same release"),
 }
 """For each event, the end of a title, and the end of "The test ..."."""
-_CUT_OFF: Final = ("when one instance of {service} is cut off", "cut one instance of {service} off from the network")
+_OWN_EVENTS: Final = {
+    FaultKind.DOWN: ("when one instance of {service} is cut off", "cut one instance of {service} off from the network"),
+    FaultKind.EVICTION: ("when a pod of {service} is evicted", "evicted a pod of {service}, as draining a node does"),
+    FaultKind.ROLLOUT: ("during a rollout of {service}", "replaced all pods of {service} with the same release"),
+}
+"""The same for the events at a service's own instances."""
 _ANY_EVENT: Final = ('in the test "{event}" of {service}', 'put {service} through the event "{event}"')
 _HARM_TITLES: Final = {
     Harm.STAYED_BROKEN: "{service} stays broken",
@@ -100,6 +109,12 @@ def _harm_title(cell: MatrixCell) -> str:
             return "Jobs stop"
         if cell.has_work_stopped:
             return f"{service} stops its work"
+    if cell.audit is not None:
+        return f"Accepted work is {next(iter(_defects(cell.audit)))}"
+    if cell.cause is WeaknessCause.LIVENESS_PROBE:
+        return f"Kubernetes kills {service}"
+    if cell.harm is Harm.OTHER and cell.position.fault in WORKLOAD_FAULTS:
+        return "Requests fail"
     if cell.harm is Harm.OTHER and cell.requests is not None and cell.requests.bad:
         return f"Requests {'fail' if _mostly_failed(cell.requests) else 'are late'}"
     return _HARM_TITLES[cell.harm].format(service=service)
@@ -117,10 +132,7 @@ def describe_action(cell: MatrixCell) -> str:
 
 def _event_phrases(cell: MatrixCell, dependency: str | None) -> tuple[str, str]:
     position = cell.position
-    if position.is_cut_off:
-        templates = _CUT_OFF if position.fault is FaultKind.DOWN else _ANY_EVENT
-    else:
-        templates = _EVENTS.get(position.fault, _ANY_EVENT)
+    templates = (_OWN_EVENTS if dependency is None else _EVENTS).get(position.fault, _ANY_EVENT)
     seconds = None if cell.aftermath is None else format_duration(cell.aftermath.fault_seconds)
     values = {
         "service": position.service,
@@ -156,19 +168,37 @@ def _describe_aftermath(cell: MatrixCell, aftermath: Aftermath) -> str | None:
 
 def _describe_whole_task(cell: MatrixCell) -> str:
     requests = cell.requests
-    lost = "Work that had been accepted was lost, repeated or reordered. " if cell.harm is Harm.LOST_WRITES else ""
+    if cell.harm is Harm.LOST_WRITES:
+        failures = f" {_bad_requests(cell, requests)}." if requests is not None and requests.bad else ""
+        return _describe_audit(cell.audit) + failures
     if requests is None or not requests.total:
-        return lost.strip() or "No request was observed, so the harm to the users is unknown."
+        return "No request was observed, so the harm to the users is unknown."
     if not requests.bad:
-        return f"{lost}None of {_requests(cell, requests.total)} failed or was late."
+        return f"None of {_requests(cell, requests.total)} failed or was late."
     wait_ms = None if cell.figures is None else cell.figures.longest_wait_ms
     wait = f" The longest waited {format_duration(wait_ms / 1000)}." if wait_ms and cell.harm is Harm.HUNG else ""
-    return f"{lost}{_bad_requests(cell, requests)}.{wait}"
+    return f"{_bad_requests(cell, requests)}.{wait}"
+
+
+def _describe_audit(audit: AuditCounts | None) -> str:
+    if audit is None:
+        return "Jobs or writes that the system had accepted were lost, repeated or reordered."
+    clauses = (f"{format_count(count)} {_was(count)} {defect}" for defect, count in _defects(audit).items())
+    return f"Of {format_count(audit.accepted)} jobs or writes that the system had accepted, {' and '.join(clauses)}."
+
+
+def _defects(audit: AuditCounts) -> dict[str, int]:
+    counts = {"lost": audit.lost, "repeated": audit.duplicated, "reordered": audit.reordered}
+    return {defect: count for defect, count in counts.items() if count}
+
+
+def _was(count: int) -> str:
+    return "was" if count == 1 else "were"
 
 
 def _bad_requests(cell: MatrixCell, requests: RequestCounts) -> str:
     among = _requests(cell, requests.total)
-    late = f"{'was' if requests.late == 1 else 'were'} late"
+    late = f"{_was(requests.late)} late"
     if not requests.failed:
         return f"{format_count(requests.late)} of {among} {late}"
     failed = f"{format_count(requests.failed)} of {among} failed"

@@ -5,9 +5,11 @@ from collections.abc import Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.experiments.cells import CellOutcome, CellStatus, FaultKind, Harm, MatrixCell, WeaknessCause
-from raftchaos.experiments.reasons.service import ServiceCause, Suspect
+from raftchaos.experiments.reasons.service import ServiceCause, Suspect, incident_of
+from raftchaos.probes.results.pod_incidents import IncidentKind
 from raftchaos.suites.judging.judged_cell import Cause, DiagnosedCause, ObservedCause
 from raftchaos.verdicts.results import diagnosis
+from raftchaos.verdicts.wording.pod_sentences import advise_on_incident
 
 _OBSERVED_CAUSES: Final[Mapping[ServiceCause | Suspect, WeaknessCause | None]] = {
     ServiceCause.WORK_STOPPED: WeaknessCause.WORK_NOT_RESUMED,
@@ -19,6 +21,7 @@ _OBSERVED_CAUSES: Final[Mapping[ServiceCause | Suspect, WeaknessCause | None]] =
     ServiceCause.UNRELATED_ROUTE_SUFFERED: WeaknessCause.NO_BULKHEAD,
     # These are symptoms. The event says more about their cause.
     ServiceCause.STILL_FAILING: None,
+    ServiceCause.RECOVERED_LATE: None,
     ServiceCause.WORK_NOT_SEEN: None,
     ServiceCause.PRODUCER_MAY_HAVE_PAUSED: None,
 }
@@ -28,6 +31,15 @@ _DIAGNOSED_CAUSES: Final[Mapping[type, WeaknessCause | None]] = {
     diagnosis.NoRecoveryUnderFault: None,
     diagnosis.SlowRecovery: None,
 }
+_CAUSES_OF_HARMS: Final[Mapping[Harm | None, WeaknessCause]] = {
+    Harm.HUNG: WeaknessCause.NO_TIMEOUT,
+    Harm.OTHER_ROUTES: WeaknessCause.NO_BULKHEAD,
+    Harm.RECOVERED_LATE: WeaknessCause.UNKNOWN_DELAY,
+}
+_CAUSES_IN_THE_SERVICE: Final = (WeaknessCause.WORK_NOT_RESUMED, WeaknessCause.LOST_WRITES)
+"""A service stops or loses its work in the same place, whichever dependency the error has come from."""
+_FELT_RANK: Final = list(Harm).index(Harm.STAYED_BROKEN) + 0.5
+"""Requests or jobs that stop until a fault is reverted are worse than single lost writes. A real one never is."""
 _UNFELT_RANK: Final = list(Harm).index(Harm.STUCK_UNDER_FAULT) + 0.5
 """A service that has not recovered, but whose users met no harm, ranks below all those whose users did."""
 
@@ -44,6 +56,8 @@ class CellGroup(NamedTuple):
 def seen_cause(cause: Cause | None) -> WeaknessCause | None:
     """Return the kind of weakness that a task's own evidence shows, or None if that has only symptoms."""
     match cause:
+        case ObservedCause(finding=finding) if (incident := incident_of(finding)) and advise_on_incident(finding, ""):
+            return WeaknessCause.LIVENESS_PROBE if incident.kind is IncidentKind.LIVENESS else WeaknessCause.OTHER
         case ObservedCause():
             return _OBSERVED_CAUSES.get(cause.suspect or cause.finding.cause, WeaknessCause.OTHER)
         case DiagnosedCause():
@@ -61,8 +75,7 @@ def group_failures(cells: Sequence[MatrixCell]) -> list[CellGroup]:
     causes = {}
     for cell in sorted((cell for cell in cells if cell.harm is not None), key=rank):
         cause = _cause_of(cell, cells_by_link[cell.position.service, cell.position.dependency])
-        # A service's work stops in the same place, whichever dependency the error has come from.
-        is_about_link = cause is not WeaknessCause.WORK_NOT_RESUMED and cell.blamed_caller is None
+        is_about_link = cause not in _CAUSES_IN_THE_SERVICE and cell.blamed_caller is None
         dependency = cell.position.dependency if is_about_link else None
         detail = (cell.advice or cell.harm) if cause is WeaknessCause.OTHER else None
         key = (cell.status, cell.blamed_service, dependency, cause, detail)
@@ -78,8 +91,11 @@ def rank(cell: MatrixCell) -> tuple[bool, float, int, int]:
     event_rank = 0
     if cell.outcome is CellOutcome.NOT_RECOVERED:
         event_rank = list(FaultKind).index(cell.position.fault)
-        if cell.aftermath is not None and cell.aftermath.has_spared_users:
+        aftermath = cell.aftermath
+        if aftermath is not None and aftermath.has_spared_users:
             harm_rank = max(harm_rank, _UNFELT_RANK)
+        elif aftermath is not None and (aftermath.are_requests_harmed or aftermath.have_jobs_stopped):
+            harm_rank = min(harm_rank, _FELT_RANK)
     bad_requests = 0 if cell.requests is None else cell.requests.bad
     return cell.status is CellStatus.ACCEPTED, harm_rank, event_rank, -bad_requests
 
@@ -101,14 +117,12 @@ def _own_cause(cell: MatrixCell) -> WeaknessCause:
     """Return the cause of a failure from which the service has recovered. A cell without grounds has only its harm."""
     if cell.harm is not None and cell.cause is not None:
         return cell.cause
-    if cell.harm is Harm.HUNG:
-        return WeaknessCause.NO_TIMEOUT
-    return WeaknessCause.NO_BULKHEAD if cell.harm is Harm.OTHER_ROUTES else WeaknessCause.OTHER
+    return _CAUSES_OF_HARMS.get(cell.harm, WeaknessCause.OTHER)
 
 
 def _cause_of_lasting_harm(cell: MatrixCell, link: Sequence[MatrixCell]) -> WeaknessCause:
     fault = cell.position.fault
-    if cell.cause is WeaknessCause.OTHER:
+    if cell.cause is WeaknessCause.OTHER or cell.cause is WeaknessCause.LIVENESS_PROBE:
         return cell.cause
     if cell.blamed_caller is None and fault is FaultKind.NEW_ADDRESS:
         # A service that gets through a failover does leave its silent connections.
@@ -122,4 +136,6 @@ def _cause_of_lasting_harm(cell: MatrixCell, link: Sequence[MatrixCell]) -> Weak
             return WeaknessCause.SILENT_CONNECTIONS
         if cell.cause is WeaknessCause.BROKEN_CONNECTIONS:
             return cell.cause
+        if cell.harm is Harm.STUCK_UNDER_FAULT and not cell.has_work_stopped:
+            return WeaknessCause.SILENT_CONNECTIONS
     return WeaknessCause.WORK_NOT_RESUMED if cell.has_work_stopped else WeaknessCause.BROKEN_CONNECTIONS

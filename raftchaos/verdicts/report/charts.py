@@ -12,7 +12,6 @@ response.
 
 import json
 import math
-import re
 from collections.abc import Callable, Iterator, Sequence
 from itertools import groupby, pairwise
 from typing import Final, NamedTuple
@@ -20,7 +19,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from raftchaos.common.text import format_names
-from raftchaos.reports.html import STYLE
+from raftchaos.reports.html import COLORS
 from raftchaos.reports.markup import Markup, join, tag
 from raftchaos.reports.text import format_duration
 from raftchaos.verdicts.report.text import UNKNOWN_TIME, all_runs
@@ -50,13 +49,6 @@ _PROBE_STATE_LABELS: Final = {
     ProbeState.QUIET: "running, without readable requests",
 }
 """The label for each state of a probe."""
-
-_COLORS: Final = dict(reversed(re.findall(r"--(\w+): (#\w+)", STYLE)))
-"""The colors of the light theme, by CSS variable name.
-
-The light theme comes first in the style sheet, so the matches are reversed to let its values win. Each shape also gets
-its color as an SVG attribute, because CI servers strip the styles from reports and the shape would then be black.
-"""
 
 Values = Sequence[float | None]
 
@@ -299,7 +291,7 @@ def _bar(axis: TimeAxis, begin_ms: int, end_ms: int, css_class: str, tooltip: st
     right_percent = axis.to_percent(end_ms)
     width = f"{max(right_percent - left_percent, _MIN_BAR_WIDTH_PERCENT):.3f}%"
     title = tag("title", tooltip) if tooltip else None
-    color = _COLORS["failed" if css_class == ProbeState.BAD else css_class]
+    color = COLORS["failed" if css_class == ProbeState.BAD else css_class]
     return tag("rect", title, x=f"{left_percent:.3f}%", width=width, height="100%", class_=css_class, fill=color)
 
 
@@ -342,7 +334,7 @@ def _chart(
     highest = max((value for curve in curves for value in curve.values if value is not None), default=0.0)
     top = min(max_value, max(2.0, _round_up(max(highest, 1.0))))
     grid_value_by_position = {0.0: top, 0.5: top / 2}
-    line_color = _COLORS["line"]
+    line_color = COLORS["line"]
     grid = [
         tag(
             "line",
@@ -366,7 +358,7 @@ def _chart(
             "path",
             d=_path_data(curve.values, top),
             class_=f"curve {curve.css_class}",
-            stroke=_COLORS[curve.css_class],
+            stroke=COLORS[curve.css_class],
             **line_style,
         )
         for curve in curves

@@ -69,12 +69,14 @@ def test_each_line_of_a_label_has_the_color_of_its_cell() -> None:
     assert styles["✗ crashed"] == styles["203 errors"] == "bold red"
 
 
-def test_a_log_has_the_summary_above_the_table_and_each_fix_on_one_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_log_has_the_order_of_the_page_and_each_fix_on_one_line(capsys: pytest.CaptureFixture[str]) -> None:
     render(*suite_run_parts(WEEKLY_RUN))
-    summary, _ = capsys.readouterr().out.split(" dependency  ")
-    for expected in ("17 of 24", "74\xa0% → 70\xa0%", "Untested: api → minio", "short outage (new): crashed"):
-        assert expected in summary
-    assert all(f"To do: {failure.fix}\n" in summary for failure in WEEKLY_RUN.summary.failures)
+    output = capsys.readouterr().out
+    top = WEEKLY_RUN.summary.headline
+    expected = (top, "17 of 24", " dependency  ", "of postgres (new).", "74\xa0% → 70\xa0%", "Untested: api → minio")
+    positions = [output.index(text) for text in expected]
+    assert positions == sorted(positions)
+    assert all(f"To do: {failure.fix}\n" in output for failure in WEEKLY_RUN.summary.failures)
 
 
 def test_columns_that_do_not_fit_go_into_a_second_table(

@@ -50,7 +50,7 @@ def test_an_earlier_result_is_no_change_and_in_junit_no_pass() -> None:
     assert failure.text.startswith("a stays broken after a long outage of b (3 d ago). ")
     assert failure.fix.startswith("Restart a if nobody has since.")
     results = [case[0] for case in XML.fromstring(render_suite_run(view, "junit")).iter("testcase")]
-    assert [result.tag for result in results] == ["skipped", "failure", "skipped"]
+    assert [result.tag for result in results] == ["failure", "skipped", "skipped"]
     assert all("3 d ago" in result.attrib["message"] for result in results)
     assert "shop-db-errors is still weaker: 293 of 450" in render_suite_run(view, "markdown")
 

@@ -56,4 +56,4 @@ def test_many_rows_without_a_result_are_only_counted(waiting_count: int, row_cou
     refused = cell("d-b-slow", CellOutcome.NOT_TESTED, None, error="there is no /dev/net/tun")
     table = matrix_text.build_table([recovered("a-b-slow"), refused, *waiting])
     assert len(table.rows) == row_count
-    assert ("Not shown: 13 rows in which no cell has run yet." in table.notes) == (waiting_count == 13)
+    assert ("Not shown: 13 rows in which no test has run yet." in table.notes) == (waiting_count == 13)

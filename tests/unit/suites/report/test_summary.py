@@ -118,16 +118,19 @@ def test_junit_is_green_only_if_the_run_has_passed(fields: dict[str, Any], statu
 
 
 @pytest.mark.parametrize("form", ["html", "markdown"])
-def test_the_summary_stands_above_the_table(form: str) -> None:
+def test_the_top_sentences_come_before_the_matrix_and_that_before_the_weaknesses(form: str) -> None:
     document = render_suite_run(WEEKLY_RUN, form)
     expected = (
+        "the worst of 5 weaknesses",
+        "has become weaker",
         "17 of 24",
-        "74\xa0%",
+        "Failover",
+        "Weaknesses, the worst",
+        "Evidence:",
         "What has changed",
+        "74\xa0%",
         "Untested: api → minio",
         "Gone: worker",
-        "To do:",
-        "Failover",
     )
     positions = [document.index(text) for text in expected]
     assert positions == sorted(positions)

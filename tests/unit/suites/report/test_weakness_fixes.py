@@ -1,0 +1,48 @@
+"""A weakness gets one fix, for its program and its protocol, and no step that has been taken already."""
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.experiments.cells import CellFinding, CellOutcome, Harm, MatrixCell, RestartEffect
+from tests.support.report.suite_runs import NOW_MS, failed, recovered, view_of
+
+STUCK: dict[str, Any] = {"outcome": CellOutcome.NOT_RECOVERED, "finding": CellFinding.STUCK_UNDER_FAULT}
+SETTINGS = ("resolver", "proxy_read_timeout", "pgbouncer.ini", "libpq", "grpc.keepalive_time_ms", "deadline", "JVM")
+BROKEN = failed("a-b-down", 1, outcome=CellOutcome.NOT_RECOVERED, finding=CellFinding.STAYED_BROKEN, ended_ms=NOW_MS)
+
+
+@pytest.mark.parametrize(
+    ("cell", "setting"),
+    [
+        (failed("nginx-api-new-address", 1, **STUCK), "resolver"),
+        (failed("shop/nginx-api-down", 1, observed_harm=Harm.HUNG), "proxy_read_timeout"),
+        (failed("nginx/exporter-api-down", 1, observed_harm=Harm.HUNG), None),
+        (failed("haproxy-api-new-address", 1, **STUCK), None),
+        (failed("pgbouncer-db-failover", 1, protocol="postgresql", **STUCK), "pgbouncer.ini"),
+        (failed("api-db-failover", 1, protocol="postgresql", **STUCK), "libpq"),
+        (failed("api-db-failover", 1, protocol="mysql", **STUCK), None),
+        (failed("api-prices-failover", 1, protocol="grpc", **STUCK), "grpc.keepalive_time_ms"),
+        (failed("api-prices-down", 1, protocol="grpc", observed_harm=Harm.HUNG), "deadline"),
+        (failed("pgbouncer-db-failover", 1, protocol="postgresql", blamed_caller="api", **STUCK), None),
+    ],
+)
+def test_a_fix_names_only_the_setting_for_what_was_seen(cell: MatrixCell, setting: str | None) -> None:
+    (weakness,) = view_of([cell]).summary.weaknesses
+    assert [name for name in SETTINGS if name in weakness.fix] == ([setting] if setting else [])
+
+
+@pytest.mark.parametrize(
+    ("cells", "step"),
+    [
+        ([BROKEN], "Restart a now."),
+        ([BROKEN, recovered("a-b-slow", ended_ms=NOW_MS - 1)], "Restart a now."),
+        ([BROKEN, recovered("a-b-slow", ended_ms=NOW_MS + 1)], None),
+        ([replace(BROKEN, restart_effect=RestartEffect.CURED)], None),
+        ([replace(BROKEN, restart_effect=RestartEffect.STILL_HARMED)], "Check a and its callers now."),
+    ],
+)
+def test_only_a_service_that_may_still_be_broken_is_to_be_restarted(cells: list[MatrixCell], step: str | None) -> None:
+    (weakness,) = view_of(cells).summary.weaknesses
+    assert weakness.urgent_step == step

@@ -1,0 +1,72 @@
+"""The sentences of a weakness, and those at the top of a run."""
+
+import pytest
+from msgspec.structs import replace
+
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell
+from raftchaos.experiments.reasons.assertions import DefectiveWrites, WritesVerified
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.suites.judging.judged_cell import Grounds
+from raftchaos.suites.report import weakness_text
+from raftchaos.suites.report.cell_text import with_words
+from tests.support.report.broken_systems import BUILD_RUN
+from tests.support.report.suite_runs import HAD_FAILED, cell, failed, recovered, view_of
+
+
+def test_a_weakness_says_what_was_done_and_what_the_users_met() -> None:
+    jobs, _, address = BUILD_RUN.summary.weaknesses
+    assert jobs.title == "Jobs stop after a 3\xa0s outage of the database pool"
+    assert jobs.action == "The test cut builder off from pool for 3\xa0s."
+    assert jobs.impact == (
+        "Requests were still answered, but none of 23 jobs finished in the 117\xa0s after the fault. "
+        "builder worked again only after a restart."
+    )
+    assert address.title == "Requests keep failing after builder moves to a new address"
+    assert address.impact.startswith("In the next 90\xa0s, 540 of 540 requests to nginx failed.")
+
+
+@pytest.mark.parametrize(
+    ("defect", "words", "fix"), [("lost", "lost", "Acknowledge"), ("duplicated", "repeated", "idempotency")]
+)
+def test_a_failed_audit_is_told_by_its_counts(defect: str, words: str, fix: str) -> None:
+    found = WritesVerified("jobs", 24, 0, 0, complete=True, **{defect: DefectiveWrites(1, ((7, 7),), 0, 0)})
+    grounds = Grounds(status=TaskStatus.COMPLETED, verdict=Verdict.FAILED, explanation=Explanation.of(None, found))
+    (weakness,) = view_of(
+        [with_words(failed("a-b-down", 0, finding=CellFinding.LOST_WRITES), grounds)]
+    ).summary.weaknesses
+    assert weakness.title == f"Accepted work is {words} after a long outage of b"
+    assert weakness.impact == f"Of 24 jobs or writes that the system had accepted, 1 was {words}."
+    assert fix in weakness.fix
+
+
+@pytest.mark.parametrize("fault", FaultKind)
+def test_each_event_has_its_own_words(fault: FaultKind) -> None:
+    dependency = None if fault in (FaultKind.EVICTION, FaultKind.ROLLOUT) else "b"
+    result = replace(failed("a-b-slow", 1), position=CellPosition("a", dependency, fault))
+    assert '"' not in weakness_text.title(result) + weakness_text.describe_action(result)
+
+
+@pytest.mark.parametrize(
+    ("cells", "headline"),
+    [
+        ([recovered("a-b-slow"), recovered("a-b-down")], "No weakness was found: the system has passed all 2 tests."),
+        (
+            [recovered("a-b-slow"), cell("a-b-down", CellOutcome.UNKNOWN, Verdict.INCONCLUSIVE)],
+            "No weakness was found, but 1 of 2 tests has no result.",
+        ),
+        ([failed("a-b-slow", 1, acceptance="later")], "No weakness was found besides the accepted ones."),
+        (
+            [failed("a-b-slow", 1), recovered("a-c-slow", earlier=HAD_FAILED)],
+            "Requests fail when b is slow. Since the last test, a → c has become stronger.",
+        ),
+        (
+            BUILD_RUN.cells,
+            "Jobs stop after a 3\xa0s outage of the database pool (the worst of 3 weaknesses). "
+            "Since the last test, builder → pool has become weaker.",
+        ),
+    ],
+)
+def test_the_headline_names_the_worst_weakness_and_the_changes(cells: list[MatrixCell], headline: str) -> None:
+    assert view_of(cells).summary.headline == headline
