@@ -162,7 +162,7 @@ class Suspect(StrEnum):
     ONE_REPLICA = "oneReplica"
     """The only pod stops before its replacement is ready. This and the following explain lost requests."""
     ONE_REPLICA_WITH_DATA = "oneReplicaWithData"
-    """The same for a pod with volumes, which a second replica would not share."""
+    """The same for a pod with a claim, whose data a second replica would not share."""
     STOPS_FIRST = "stopsFirst"
     """The strategy of a Deployment stops all old pods first."""
     NO_READINESS_PROBE = "noReadinessProbe"

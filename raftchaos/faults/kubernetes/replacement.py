@@ -89,9 +89,9 @@ def traits_of_workload(workload: Workload) -> Iterator[WorkloadTrait]:
     """Yield what the pods of a workload show about how it bears their replacement."""
     if len(workload.current_pods) == 1:
         yield WorkloadTrait.ONE_REPLICA
-    if any(map(has_lasting_volumes, workload.pods)):
-        yield WorkloadTrait.VOLUMES
     for pod in workload.current_pods[:1]:
+        if any("persistentVolumeClaim" in volume for volume in pod["spec"].get("volumes", ())):
+            yield WorkloadTrait.CLAIM
         # A mesh's sidecar brings a hook and a probe of its own, which say nothing about the program beside it.
         containers = list(long_running_containers(pod["spec"]).values())
         serving = [container for container in containers if container.get("ports")] or containers[:1]
@@ -155,7 +155,7 @@ class PodReplacement[P: ReplacementParameters](CatalogFault[P]):
     def traffic_access(self, parameters: P, target: str) -> TrafficAccess:
         """Return that pods are replaced. One with volumes holds data, so that is also the restart of a dependency."""
         replacement = self._planned[target]
-        has_volumes = WorkloadTrait.VOLUMES in replacement.traits
+        has_volumes = any(map(has_lasting_volumes, replacement.before.pods))
         return TrafficAccess(
             replaced_workload=f"the pods of {replacement.before}",
             restarted_dependency=f"{replacement.before}, which has volumes" if has_volumes else None,

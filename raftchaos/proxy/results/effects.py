@@ -32,7 +32,8 @@ class WorkloadTrait(StrEnum):
     """The only pod stops before its replacement starts."""
     STOPS_FIRST = "stops_first"
     """The strategy of a Deployment lets all old pods stop before a new one is ready."""
-    VOLUMES = "has_volumes"
+    CLAIM = "has_claim"
+    """The pods have a PersistentVolumeClaim."""
     NO_PRE_STOP = "no_pre_stop"
     NO_READINESS_PROBE = "no_readiness_probe"
 

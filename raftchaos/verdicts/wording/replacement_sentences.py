@@ -6,6 +6,7 @@ from typing import Final
 from raftchaos.experiments.reasons.service import Suspect
 
 PRE_STOP: Final = "lifecycle: {preStop: {sleep: {seconds: 5}}}"
+"""This needs no program in the image, but Kubernetes 1.30."""
 REPLICAS: Final = "replicas: 2"
 BUDGET: Final = "maxUnavailable: 1"
 SURGE: Final = "strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}"
@@ -15,8 +16,9 @@ _ACCEPTANCE: Final = "If this loss is acceptable, accept the cell."
 _ALSO_PRE_STOP: Final = f"The container also needs `{PRE_STOP}`, if it has no such hook."
 REPLACEMENT_ADVICE: Final[Mapping[Suspect, str]] = {
     Suspect.ONE_REPLICA: (
-        f"The only pod stops before its replacement is ready. Set `{REPLICAS}`, and add a PodDisruptionBudget with "
-        f"`{BUDGET}`, so that a drain spares one. {_ALSO_PRE_STOP} {_ACCEPTANCE}"
+        "The only pod stops before its replacement is ready. Unless it keeps data of its own, as a cache does, "
+        f"set `{REPLICAS}`, and add a PodDisruptionBudget with `{BUDGET}`, so that a drain spares one. "
+        f"{_ALSO_PRE_STOP} {_ACCEPTANCE}"
     ),
     Suspect.ONE_REPLICA_WITH_DATA: (
         "The service is down until a new pod has its volume, and more replicas would not share that data. Only "

@@ -52,9 +52,9 @@ def is_replaced(probe: ResolvedProbe, experiment: ResolvedOrchestration) -> bool
 def find_suspect(traits: Collection[str]) -> Suspect:
     """Return the likeliest reason why a workload with these `WorkloadTrait`s has lost requests."""
     if WorkloadTrait.ONE_REPLICA in traits:
-        return Suspect.ONE_REPLICA_WITH_DATA if WorkloadTrait.VOLUMES in traits else Suspect.ONE_REPLICA
+        return Suspect.ONE_REPLICA_WITH_DATA if WorkloadTrait.CLAIM in traits else Suspect.ONE_REPLICA
     if WorkloadTrait.STOPS_FIRST in traits:
-        return Suspect.ONE_REPLICA_WITH_DATA if WorkloadTrait.VOLUMES in traits else Suspect.STOPS_FIRST
+        return Suspect.ONE_REPLICA_WITH_DATA if WorkloadTrait.CLAIM in traits else Suspect.STOPS_FIRST
     if WorkloadTrait.NO_READINESS_PROBE in traits:
         return Suspect.NO_READINESS_PROBE
     return Suspect.NO_PRE_STOP if WorkloadTrait.NO_PRE_STOP in traits else Suspect.ABRUPT_END

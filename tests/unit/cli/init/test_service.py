@@ -18,9 +18,9 @@ from raftchaos.cli.init.service import (
 )
 from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.common.network.tcp_address import TcpAddress
-from raftchaos.experiments.cells import FaultKind
+from raftchaos.experiments.cells import WORKLOAD_FAULTS, FaultKind
 from raftchaos.experiments.validation.loader import parse_suite
-from raftchaos.faults.results.inventory import ServiceKind
+from raftchaos.faults.results.inventory import PodController, ServiceKind
 from raftchaos.faults.results.service_map import MappedService, ServiceInstance, ServiceMap
 from raftchaos.faults.spec.traffic_access import Consent
 from raftchaos.onboarding.project_files import write_files
@@ -159,5 +159,11 @@ RESTART_PLAN = ServicePlan(seen("b"), [DATABASE], consents=frozenset({Consent.RE
 def test_exactly_the_events_that_are_left_out_are_named(plan: ServicePlan) -> None:
     notes = " ".join([*plan_notes(plan), *restart_and_address_notes(plan)]).replace('"', "")
     named = {fault for fault, label in EVENT_LABELS.items() if re.search(rf"no (new )?{label.split()[0]}", notes)}
-    assert named == set(FaultKind) - {experiment.position.fault for experiment in plan_experiments(plan)}
+    planned = {experiment.position.fault for experiment in plan_experiments(plan)}
+    assert named == set(FaultKind) - planned - set(WORKLOAD_FAULTS)  # A service outside of pods cannot have those.
     assert "no one instance" in notes
+
+
+def test_a_workload_is_told_how_to_get_its_eviction_and_its_rollout() -> None:
+    workload = replace(seen("b"), controller=PodController.DEPLOYMENT, listens=True)
+    assert "--allow replacePods" in " ".join(restart_and_address_notes(ServicePlan(workload, [])))

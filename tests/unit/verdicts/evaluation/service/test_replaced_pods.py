@@ -85,10 +85,10 @@ def test_a_pod_that_has_stayed_gets_no_blame() -> None:
     ("traits", "suspect"),
     [
         ({WorkloadTrait.ONE_REPLICA, WorkloadTrait.NO_PRE_STOP}, Suspect.ONE_REPLICA),
-        ({WorkloadTrait.ONE_REPLICA, WorkloadTrait.VOLUMES}, Suspect.ONE_REPLICA_WITH_DATA),
+        ({WorkloadTrait.ONE_REPLICA, WorkloadTrait.CLAIM}, Suspect.ONE_REPLICA_WITH_DATA),
         ({WorkloadTrait.STOPS_FIRST}, Suspect.STOPS_FIRST),
         ({WorkloadTrait.NO_READINESS_PROBE, WorkloadTrait.NO_PRE_STOP}, Suspect.NO_READINESS_PROBE),
-        ({WorkloadTrait.NO_PRE_STOP, WorkloadTrait.VOLUMES}, Suspect.NO_PRE_STOP),
+        ({WorkloadTrait.NO_PRE_STOP, WorkloadTrait.CLAIM}, Suspect.NO_PRE_STOP),
         (set(), Suspect.ABRUPT_END),
     ],
 )
