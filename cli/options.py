@@ -183,6 +183,11 @@ def client_options[F: Callable[..., Any]](function: F) -> F:
     return peer_option(namespace_option(output_option(function)))
 
 
+def scoped_client_options[F: Callable[..., Any]](function: F) -> F:
+    """Add `client_options` and `--namespace` to a command whose requests can keep to a namespace."""
+    return peer_option(namespace_option(output_option(function)))
+
+
 def _parse_headers(_context: click.Context, _option: click.Parameter, texts: tuple[str, ...]) -> dict[str, str]:
     headers = {}
     for text in texts:

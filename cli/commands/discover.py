@@ -5,7 +5,7 @@ import sys
 
 import click
 
-from raftchaos.cli.options import chosen_namespace, client_options
+from raftchaos.cli.options import chosen_namespace, scoped_client_options
 from raftchaos.cli.peers.connection import call_peer, kubernetes_failure, select_cluster
 from raftchaos.cli.views.output import print_note, sanitize, show
 from raftchaos.cli.views.service_map import service_map_view
@@ -25,7 +25,7 @@ lazy from raftchaos.faults.discovery.watch import watch_node
     show_default=True,
     help="How long to watch for new connections.",
 )
-@client_options
+@scoped_client_options
 def command(seconds: int, peers: str, output: str) -> None:
     """Show the services of all nodes, and which of them calls which.
 

@@ -11,7 +11,14 @@ lazy from concurrent.futures import ThreadPoolExecutor
 import click
 
 from raftchaos.cli.completion import complete_fault_type, complete_node, complete_task
-from raftchaos.cli.options import CommandGroup, client_options, duration_seconds, output_option, parse_value
+from raftchaos.cli.options import (
+    CommandGroup,
+    client_options,
+    duration_seconds,
+    output_option,
+    parse_value,
+    scoped_client_options,
+)
 from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
 from raftchaos.cli.tasks.stop_task import stop_task
 from raftchaos.cli.tasks.task_reports import report_to_show
@@ -172,7 +179,7 @@ def list_(nodes: tuple[str, ...], peers: str, output: str) -> int:
 )
 @click.option("--wait", is_flag=True, help="Follow the task until it ends; the exit code is its outcome.")
 @click.option("--dry-run", is_flag=True, help="Only show what the fault would affect.")
-@client_options
+@scoped_client_options
 def inject(
     type_: str,
     nodes: tuple[str, ...],
@@ -241,7 +248,7 @@ def inject(
     type=click.Path(path_type=Path),
     help="With --all: only the peer with this data directory.",
 )
-@client_options
+@scoped_client_options
 def revert(id_: str | None, everything: bool, data_dir: Path | None, peers: str, output: str) -> int:
     """Revert the faults of the task or run ID: the task is cancelled on all its nodes.
 

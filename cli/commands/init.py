@@ -25,7 +25,7 @@ from raftchaos.cli.init.earlier_options import (
     save_options,
 )
 from raftchaos.cli.init.files import has_terminal, print_notes, report_files
-from raftchaos.cli.options import Milliseconds, client_options
+from raftchaos.cli.options import Milliseconds, scoped_client_options
 from raftchaos.cli.remembered_options import (
     Options,
     Recalled,
@@ -288,7 +288,7 @@ class _CommandWithProgram(RememberingCommand):
 @allow_traffic_option
 @timeout_option
 @start_timeout_option
-@client_options
+@scoped_client_options
 def command(
     folder: Path,
     service_name: str | None,

@@ -2,14 +2,14 @@
 
 import click
 
-from raftchaos.cli.options import client_options
+from raftchaos.cli.options import scoped_client_options
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import escape, show
 
 
 @click.command("repaired")
 @click.argument("service", metavar="SERVICE")
-@client_options
+@scoped_client_options
 def command(service: str, peers: str, output: str) -> None:
     """Declare that SERVICE, which an experiment has left broken, works again.
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import click
 
 from raftchaos.cli.completion import complete_task, with_task_id
-from raftchaos.cli.options import peer_option
+from raftchaos.cli.options import namespace_option, peer_option
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.report_files import check_report, report_text, write_reports
 from raftchaos.cli.views.output import emit, print_note
@@ -29,6 +29,7 @@ from raftchaos.reports.formats import FORMATS
     help="File to write; default: stdout. Repeatable.",
 )
 @peer_option
+@namespace_option
 def command(task: str, report_format: str | None, files: tuple[Path, ...], peers: str) -> None:
     """Write the report of the finished task TASK: its verdict, what was done, and what all nodes saw.
 

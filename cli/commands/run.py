@@ -19,7 +19,7 @@ from raftchaos.cli.files import (
     read_documents,
     suite_of,
 )
-from raftchaos.cli.options import chosen_namespace, client_options, duration_seconds
+from raftchaos.cli.options import chosen_namespace, duration_seconds, scoped_client_options
 from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
 from raftchaos.cli.peers.local_peer import ensure_peer
 from raftchaos.cli.report_files import REPORTS_HELP
@@ -92,7 +92,7 @@ _RESUME_HINT = "hint: to keep these results and continue, repeat the command wit
 )
 @click.option("--replace", is_flag=True, help="Let a schedule replace a different one of the same name.")
 @click.option("--dry-run", is_flag=True, help="Only show which nodes and runs would be affected.")
-@client_options
+@scoped_client_options
 def command(
     files: tuple[Path, ...],
     settings: tuple[str, ...],

@@ -9,7 +9,7 @@ import click
 lazy from rich.console import RenderableType
 
 from raftchaos.cli.completion import complete_schedule
-from raftchaos.cli.options import CommandGroup, client_options
+from raftchaos.cli.options import CommandGroup, client_options, scoped_client_options
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.views.output import colorize, escape, format_local, show, table
 from raftchaos.cli.views.task import task_parts
@@ -34,7 +34,7 @@ def command() -> None:
 
 
 @command.command("list")
-@client_options
+@scoped_client_options
 def list_(peers: str, output: str) -> None:
     """List the schedules with their next and their most recent start time.
 
@@ -60,7 +60,7 @@ def list_(peers: str, output: str) -> None:
 
 @command.command("show")
 @SCHEDULE_ARGUMENT
-@client_options
+@scoped_client_options
 def show_(name: str, peers: str, output: str) -> None:
     """Show the schedule NAME: its next start times, in this machine's time zone, and its recent outcomes.
 

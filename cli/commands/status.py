@@ -11,7 +11,7 @@ import click
 from msgspec.structs import replace
 
 from raftchaos.cli.completion import complete_node
-from raftchaos.cli.options import client_options
+from raftchaos.cli.options import scoped_client_options
 from raftchaos.cli.peers.connection import call_peer, member_fallback
 from raftchaos.cli.views.autopilot import autopilot_text, recent_change_lines
 from raftchaos.cli.views.ca import exposed_key_lines
@@ -36,7 +36,7 @@ _POLL_INTERVAL_SECONDS: Final = 0.2
 @click.option("--strong", is_flag=True, help="Wait for the leader's state instead of showing the peer's local copy.")
 @click.option("--wait", is_flag=True, help="Wait until the peer has started and caught up; fail after a minute.")
 @click.option("--node", metavar="NAME", shell_complete=complete_node, help="List only this node and its warnings.")
-@client_options
+@scoped_client_options
 def command(strong: bool, wait: bool, node: str | None, peers: str, output: str) -> None:
     """Show the leader, the quorum, halts, problems, the health and warnings of all nodes, and what will run out next.
 

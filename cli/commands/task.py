@@ -10,7 +10,7 @@ lazy from contextlib import aclosing
 import click
 
 from raftchaos.cli.completion import complete_task, with_task_id
-from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
+from raftchaos.cli.options import CommandGroup, duration_seconds, scoped_client_options
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.tasks.stop_task import stop_task
 from raftchaos.cli.tasks.task_reports import report_to_show
@@ -43,7 +43,7 @@ def command() -> None:
     help="Maximum number of tasks.",
 )
 @click.option("--after", metavar="TASK", default="", help="Continue after this task of the previous page.")
-@client_options
+@scoped_client_options
 def list_(limit: int, after: str, peers: str, output: str) -> None:
     """List the tasks: unfinished ones first, then the newest.
 
@@ -61,7 +61,7 @@ def list_(limit: int, after: str, peers: str, output: str) -> None:
 @command.command("show")
 @TASK_ARGUMENT
 @click.option("--verbose", is_flag=True, help="Also show the counters of each fault.")
-@client_options
+@scoped_client_options
 def show_(task: str, verbose: bool, peers: str, output: str) -> None:
     """Show the task TASK with its steps, its runs and what they did.
 
@@ -76,7 +76,7 @@ def show_(task: str, verbose: bool, peers: str, output: str) -> None:
 @command.command("watch")
 @TASK_ARGUMENT
 @click.option("--timeout", type=duration_seconds, metavar="TIME", help="Maximum time to wait.")
-@client_options
+@scoped_client_options
 def watch(task: str, timeout: float | None, peers: str, output: str) -> int:
     """Follow the task TASK until it ends; the exit code is its outcome.
 
@@ -113,7 +113,7 @@ async def _stream_events(client: Client, timeout: float | None, task: str) -> Ta
 @command.command("cancel")
 @TASK_ARGUMENT
 @click.option("--reason", default="", help="The reason; stored with the task.")
-@client_options
+@scoped_client_options
 def cancel(task: str, reason: str, peers: str, output: str) -> int:
     """Revert the faults of the task TASK and end it.
 
@@ -135,7 +135,7 @@ def cancel(task: str, reason: str, peers: str, output: str) -> int:
     show_default=True,
     help="new: choose random targets and times again.",
 )
-@client_options
+@scoped_client_options
 def rerun(task: str, seed: str, peers: str, output: str) -> None:
     """Run the experiment of the task TASK again, as a new task.
 
@@ -148,7 +148,7 @@ def rerun(task: str, seed: str, peers: str, output: str) -> None:
 
 @command.command("pause")
 @TASK_ARGUMENT
-@client_options
+@scoped_client_options
 def pause(task: str, peers: str, output: str) -> int:
     """Pause the task TASK and revert its faults.
 
@@ -163,7 +163,7 @@ def pause(task: str, peers: str, output: str) -> int:
 
 @command.command("resume")
 @TASK_ARGUMENT
-@client_options
+@scoped_client_options
 def resume(task: str, peers: str, output: str) -> None:
     """Resume the paused task TASK.
 
@@ -178,7 +178,7 @@ def resume(task: str, peers: str, output: str) -> None:
 
 @command.command("approve")
 @TASK_ARGUMENT
-@client_options
+@scoped_client_options
 def approve(task: str, peers: str, output: str) -> None:
     """Approve the task TASK, so that it begins.
 

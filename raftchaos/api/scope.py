@@ -21,6 +21,7 @@ _CLUSTER_RIGHTS: Final[Mapping[Role, str]] = {
     Role.OPERATOR: "create ChaosOrchestrations in all namespaces",
     Role.ADMIN: "`administer` peers.access.raftchaos.io in the namespace raftchaos",
 }
+_HALT_PATHS: Final = ("/api/v1/halt", "/api/v1/resume")
 _NAMESPACE_HINT: Final = (
     "name another namespace with -n, or ask the cluster's admin to bind the ClusterRole raftchaos-edit in this one"
 )
@@ -73,9 +74,20 @@ class RouteRights(NamedTuple):
 
 
 def chosen_scope(request: web.Request, route: RouteRights) -> NamespaceScope | None:
-    """Return the scope that a caller with rights in the whole cluster has asked for. Raises `UsageError`."""
-    namespace = _namespace_in(request, NAMESPACE_HEADER) if route.is_namespaced else None
-    return None if namespace is None else NamespaceScope(namespace, tenant=None)
+    """Return the scope that a caller with rights in the whole cluster has asked for.
+
+    Raises:
+        UsageError: The namespace is invalid, or the request would change more than that. A halt is always welcome.
+    """
+    namespace = _namespace_in(request, NAMESPACE_HEADER)
+    if namespace is not None and route.is_namespaced:
+        return NamespaceScope(namespace, tenant=None)
+    if namespace is not None and request.method != "GET" and request.path not in _HALT_PATHS:
+        raise UsageError(
+            f"this request would change the whole cluster, and not only the namespace {namespace}",
+            hint="leave out -n. A namespace's schedules and saved suites are managed with kubectl",
+        )
+    return None
 
 
 async def authorize_user(
@@ -94,16 +106,16 @@ async def authorize_user(
 
     required = Role.VIEWER if route.role is Role.OPEN else route.role
     cluster_role = await users.role_of(user, None) or Role.OPEN
+    if not (route.is_namespaced or cluster_role.allows(required)):
+        raise Forbidden(
+            f"this request concerns the whole cluster, but {user.user} may not {_CLUSTER_RIGHTS[required]}",
+            hint=_CLUSTER_HINT,
+        )
     scope = chosen_scope(request, route)
     # Whoever may read everywhere does so, but may have a higher role in the namespace that a request is about.
     is_about_namespace = route.is_namespaced and (scope is not None or request.method != "GET")
     if cluster_role.allows(required) and (cluster_role.allows(Role.OPERATOR) or not is_about_namespace):
         return as_caller(cluster_role), scope
-    if not route.is_namespaced:
-        raise Forbidden(
-            f"this request concerns the whole cluster, but {user.user} may not {_CLUSTER_RIGHTS[required]}",
-            hint=_CLUSTER_HINT,
-        )
     namespace = scope.namespace if scope else _namespace_in(request, DEFAULT_NAMESPACE_HEADER) or "default"
     role = await users.role_of(user, namespace)
     if role is None or not role.allows(required):

@@ -4,7 +4,7 @@ import asyncio
 from typing import NamedTuple
 
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
-from raftchaos.common.errors import NotFound, RaftchaosError
+from raftchaos.common.errors import Forbidden, NotFound, RaftchaosError
 from raftchaos.common.hints import InspectWith
 from raftchaos.faults.results.observed_faults import ObservedFault
 lazy from raftchaos.client.api_client import Client
@@ -40,7 +40,7 @@ async def fetch_faults(client: Client, requested_nodes: tuple[str, ...]) -> Faul
     active_faults: list[tuple[str, ObservedFault]] = []
     errors_by_node: dict[str, str] = {}
     for name, response in zip(names, responses, strict=True):
-        if isinstance(response, RaftchaosError):
+        if isinstance(response, RaftchaosError) and not isinstance(response, Forbidden):
             errors_by_node[name] = str(response)
         elif isinstance(response, BaseException):
             raise response

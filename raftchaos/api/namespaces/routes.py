@@ -1,4 +1,4 @@
-"""The routes that keep to a namespace. Any other one needs rights in the whole cluster, and ignores `-n`."""
+"""The routes that keep to a namespace. Any other one needs rights in the whole cluster."""
 
 from dataclasses import replace
 from functools import wraps

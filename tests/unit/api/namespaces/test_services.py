@@ -196,9 +196,11 @@ async def test_a_rerun_has_the_rights_of_the_tenant_who_asks_for_it(shared):
 
 
 @pytest.mark.usefixtures("bank_at_work")
-async def test_an_admin_who_chooses_a_namespace_keeps_the_routes_of_the_cluster(shared):
+async def test_an_admin_who_chooses_a_namespace_changes_nothing_else_but_can_halt(shared):
     root = shared.client("root", "shop")
     assert not (await root.tasks()).tasks
     with pytest.raises(NotFound):
         await root.cancel("bank-running")
+    with pytest.raises(UsageError, match="would change the whole cluster"):
+        await root.save_schedule(pause_of_web(schedule="0 3 * * *"))
     assert (await root.halt("stop")).committed
