@@ -22,7 +22,8 @@ _VOTER_PODS: Final = {f"raftchaos-{n}.raftchaos.{NAMESPACE}.svc:{_API_PORT}": f"
 class KubernetesGateway:
     """The way to the voters through the API server. Implements the protocol `Gateway`.
 
-    One gateway serves all clients of a process, whatever their threads and event loops. Its methods block.
+    One gateway serves all clients of a process, whatever their threads and event loops. Its methods block, and its
+    forwards end with the process.
     """
 
     def __init__(self, kubectl: Kubectl, login_folder: Path | None) -> None:
@@ -80,11 +81,6 @@ class KubernetesGateway:
             self._authorities = None  # The CA has been rotated.
         elif (forward := self._forwards.get(address)) and forward.local_address == passage.address:
             forward.close()  # kubectl keeps listening after its pod has been replaced.
-
-    def close(self) -> None:
-        """End all forwards. They also end with this process."""
-        for forward in list(self._forwards.values()):
-            forward.close()
 
     def _forward_to(self, address: str) -> PortForward:
         with self._forwards_lock:
