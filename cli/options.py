@@ -179,13 +179,13 @@ def chosen_namespace() -> str | None:
 
 
 def client_options[F: Callable[..., Any]](function: F) -> F:
-    """Add the options of every command that calls a peer: `--peer`, `--insecure`, `--namespace` and `--output`."""
-    return peer_option(namespace_option(output_option(function)))
+    """Add the options of every command that calls a peer: `--peer`, `--insecure` and `--output`."""
+    return peer_option(output_option(function))
 
 
 def scoped_client_options[F: Callable[..., Any]](function: F) -> F:
     """Add `client_options` and `--namespace` to a command whose requests can keep to a namespace."""
-    return peer_option(namespace_option(output_option(function)))
+    return client_options(namespace_option(function))
 
 
 def _parse_headers(_context: click.Context, _option: click.Parameter, texts: tuple[str, ...]) -> dict[str, str]:

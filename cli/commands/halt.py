@@ -12,7 +12,7 @@ lazy from concurrent.futures import Future, ThreadPoolExecutor
 import click
 lazy from msgspec.structs import replace
 
-from raftchaos.cli.options import output_option, peer_option
+from raftchaos.cli.options import client_options
 from raftchaos.cli.peers.connection import (
     call_peer,
     find_project_peer,
@@ -53,8 +53,7 @@ class _NoCluster(Unreachable):
 
 @click.command("halt")
 @click.option("--reason", default="", help="The reason; shown to all users.")
-@peer_option
-@output_option
+@client_options
 def command(reason: str, peers: str, output: str) -> int:
     """Revert every fault at once and start nothing more, until `raftchaos resume`.
 

@@ -11,7 +11,7 @@ import click
 
 from raftchaos.cli.completion import complete_suite, complete_suite_or_file, complete_suite_run
 from raftchaos.cli.files import APPLICATION_OPTION, FILES_ARGUMENT, SET_OPTION, check_suite, read_documents, suite_of
-from raftchaos.cli.options import CommandGroup, client_options, duration_seconds
+from raftchaos.cli.options import CommandGroup, duration_seconds, scoped_client_options
 from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
 from raftchaos.cli.report_files import REPORTS_HELP, check_report, write_missing_junit
 from raftchaos.cli.views.output import emit, escape, print_note, sanitize, show, to_builtins
@@ -74,7 +74,7 @@ def command() -> None:
 @SET_OPTION
 @APPLICATION_OPTION
 @click.option("--replace", is_flag=True, help="Replace a different suite of the same name.")
-@client_options
+@scoped_client_options
 def save(
     files: tuple[Path, ...], settings: tuple[str, ...], application: Path | None, replace: bool, peers: str, output: str
 ) -> None:
@@ -119,7 +119,7 @@ def save(
 @click.argument("source", metavar="FILE|NAME", shell_complete=complete_suite_or_file)
 @click.argument("words", metavar="[CELL | SERVICE [DEPENDENCY] [EVENT]]", nargs=-1)
 @SET_OPTION
-@client_options
+@scoped_client_options
 def plan_(source: str, words: tuple[str, ...], settings: tuple[str, ...], peers: str, output: str) -> None:
     """List the cells of a suite, or print the experiment of one.
 
@@ -152,7 +152,7 @@ def plan_(source: str, words: tuple[str, ...], settings: tuple[str, ...], peers:
 
 
 @command.command("list")
-@client_options
+@scoped_client_options
 def list_(peers: str, output: str) -> None:
     """List the saved suites with their results, and the latest runs.
 
@@ -176,7 +176,7 @@ def list_(peers: str, output: str) -> None:
 @RUN_ARGUMENT
 @REPORT_OPTION
 @click.option("--document", is_flag=True, help="Only print the saved suite as a file that `suite save` accepts.")
-@client_options
+@scoped_client_options
 def show_(name: str, reports: tuple[Path, ...], document: bool, peers: str, output: str) -> None:
     """Show a suite with the latest result of each cell, or one run.
 
@@ -230,7 +230,7 @@ def show_(name: str, reports: tuple[Path, ...], document: bool, peers: str, outp
 @click.option("--watch", is_flag=True, help="Follow the run as `suite watch` does. --timeout and --report imply this.")
 @TIMEOUT_OPTION
 @REPORT_OPTION
-@client_options
+@scoped_client_options
 def start(
     name: str,
     resume: bool,
@@ -265,7 +265,7 @@ def start(
 @RUN_ARGUMENT
 @TIMEOUT_OPTION
 @REPORT_OPTION
-@client_options
+@scoped_client_options
 def watch_(name: str, timeout: float | None, reports: tuple[Path, ...], peers: str, output: str) -> int:
     """Follow a run, and exit with its outcome.
 
@@ -291,7 +291,7 @@ def watch_(name: str, timeout: float | None, reports: tuple[Path, ...], peers: s
 @command.command("cancel")
 @RUN_ARGUMENT
 @click.option("--reason", default="", help="The reason; stored with the current task.")
-@client_options
+@scoped_client_options
 def cancel(name: str, reason: str, peers: str, output: str) -> int:
     """End a run, and revert its faults.
 
@@ -328,7 +328,7 @@ def cancel(name: str, reason: str, peers: str, output: str) -> int:
 
 @command.command("suspend")
 @SUITE_ARGUMENT
-@client_options
+@scoped_client_options
 def suspend(name: str, peers: str, output: str) -> None:
     """Suspend a suite's schedule. A run continues.
 
@@ -342,7 +342,7 @@ def suspend(name: str, peers: str, output: str) -> None:
 
 @command.command("resume")
 @SUITE_ARGUMENT
-@client_options
+@scoped_client_options
 def resume_(name: str, peers: str, output: str) -> None:
     """Resume a suite's schedule. Missed start times are skipped.
 
@@ -356,7 +356,7 @@ def resume_(name: str, peers: str, output: str) -> None:
 
 @command.command("delete")
 @SUITE_ARGUMENT
-@client_options
+@scoped_client_options
 def delete(name: str, peers: str, output: str) -> None:
     """Delete a saved suite. A run continues.
 

@@ -114,6 +114,7 @@ def init_all(folder: Path, typed: Options, *, password_stdin: bool, peers: str, 
         converted=converted,
         unlisted=unlisted,
         dry_runs=try_suite(file, view, peers),
+        namespace=namespace,
     )
     show_result(result, watch, output)
     kept_names = as_list(file.spec.get("savedExperiments"))

@@ -115,6 +115,8 @@ class SuiteResult(NamedTuple):
     converted: ConvertedFolder | None
     unlisted: Unlisted
     dry_runs: DryRuns
+    namespace: str | None
+    """The Kubernetes namespace to which the command was limited."""
 
     def added(self) -> list[SystemPart]:
         """Return the new services, and the new links of all services."""
@@ -138,6 +140,10 @@ def _dependencies(fields: Json | None) -> list[str]:
 
 def save_command(result: SuiteResult) -> str:
     """Return the command that saves the suite."""
+    if result.namespace is not None:
+        if result.suite.experiments:
+            return f"raftchaos operator suite {shlex.quote(str(result.folder))} | kubectl apply --server-side -f -"
+        return shlex.join(["kubectl", "apply", "--server-side", "-f", str(result.file)])
     return shlex.join(["raftchaos", "suite", "save", str(result.folder), *(["--replace"] if result.is_saved else [])])
 
 
@@ -152,7 +158,8 @@ def show_result(result: SuiteResult, watch: Watch, output: str) -> None:
     left_out: dict[str, list[str]] = {}
     for service in result.view.left_out_services:
         left_out.setdefault(service.reason, []).append(service.service)
-    run_command = shlex.join(["raftchaos", "run", str(result.folder)])
+    scope = () if result.namespace is None else ("-n", result.namespace)
+    run_command = shlex.join(["raftchaos", "run", str(result.folder), *scope])
     lines = [
         *_conversion_lines(result),
         *_addition_lines(added),

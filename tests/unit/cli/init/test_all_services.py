@@ -377,6 +377,16 @@ def test_the_folder_of_a_namespace_becomes_a_resource_that_needs_no_other_rights
     assert analysis.namespaces == ("shop",)
 
 
+def test_within_a_namespace_the_file_is_its_resource(project: Project) -> None:
+    project.cluster.service_map = map_of_links("shop/web shop/db")
+    project.cluster.namespace = "shop"
+    commands = json.loads(project.init("-o json").out)["commands"]
+    assert commands == [f"raftchaos run {project.folder} -n shop", f"kubectl apply --server-side -f {project.file}"]
+    assert yaml.safe_load(project.file.read_bytes())["metadata"]["namespace"] == "shop"
+    project.cluster.namespace = "bank"
+    assert "is for the namespace shop, not bank" in project.init(code=2).err
+
+
 def test_a_resource_gets_no_value_from_the_environment(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     assert project.raftchaos("init", str(project.folder), "--service", "shop").code == 0
     (file,) = project.folder.glob("experiments/*-slow.yaml")
