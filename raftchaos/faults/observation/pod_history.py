@@ -19,6 +19,8 @@ _DEFAULT_FAILURE_THRESHOLD: Final = 3
 _DEFAULT_GRACE_SECONDS: Final = 30
 _TIME_SLACK: Final = timedelta(seconds=2)
 """Kubernetes rounds times down to seconds, and the kubelet needs a moment to act."""
+_ISTIO_PROBE_PREFIX: Final = "/app-health/"
+"""Istio rewrites each probe to such a path on a port of its sidecar, which the user's manifest does not have."""
 _HTTP_STATUS: Final = re.compile(r"statuscode: ([0-9]{3})\b")
 _OUTCOMES: Final = (
     (ProbeOutcome.NOT_SERVING, re.compile(r"NOT_SERVING")),
@@ -129,7 +131,8 @@ def _describe_probe(container: Json, kind: IncidentKind, events: Sequence[Json],
         # A query may hold a secret.
         path = "/" + probe[handler].get("path", "").partition("?")[0].removeprefix("/")
         path = "".join(character if character.isprintable() else "?" for character in path)
-    port = _port_number(container, probe[handler].get("port"))
+    is_relayed = path is not None and path.startswith(_ISTIO_PROBE_PREFIX)
+    port = _port_number(container, None if is_relayed else probe[handler].get("port"))
     prefix = f"{kind.capitalize()} probe "
     failures = (message for message in _messages(events, container, "Unhealthy", since) if prefix in message)
     failure = next(failures, "")

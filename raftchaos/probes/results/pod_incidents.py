@@ -47,7 +47,7 @@ class FailedProbe(Record, frozen=True, array_like=True):
 
     handler: ProbeHandler
     port: Count | None = None
-    """The probe's port or, for a command, the container's first one."""
+    """The probe's port. For a command, or a probe that a sidecar relays, it is the container's first one."""
     path: str | None = None
     """The path of an HTTP probe, without its query."""
     outcome: ProbeOutcome = ProbeOutcome.UNKNOWN

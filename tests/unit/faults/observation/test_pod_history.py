@@ -36,6 +36,7 @@ def test_a_kill_by_the_liveness_probe_has_the_path_and_the_latest_status() -> No
         (TCP, "dial tcp 10.1.0.5:8000: connect: connection refused", ProbeOutcome.REFUSED),
         (GRPC, 'service unhealthy (responded with "NOT_SERVING")', ProbeOutcome.NOT_SERVING),
         (GRPC, "timeout: health rpc did not complete within 1s", ProbeOutcome.TIMEOUT),
+        ({"httpGet": {"path": "/app-health/web/livez", "port": 15_020}}, "statuscode: 500", ProbeOutcome.BAD_STATUS),
         (COMMAND, "the upstream gave statuscode: 500", ProbeOutcome.UNKNOWN),
     ],
 )
