@@ -44,6 +44,9 @@ const PAGES = {
   audit: ["Audit", Audit],
 };
 
+/** The pages that have nothing of a single namespace. */
+const CLUSTER_PAGES = ["proxies", "analytics", "objectives", "audit"];
+
 const SESSION_RETRY_MS = 3000;
 
 const SIGN_IN_LINK = /^#link=(.+)$/;
@@ -125,6 +128,7 @@ function Shell({ onSignOut }) {
   // `raftchaos console` tries all peers, but the page of a peer can ask only that one.
   const silentPeer = problem && !hasConsoleSession() ? status?.name : undefined;
   const { data: cluster } = useQuery(!hasConsoleSession() && "/nodes", { seconds: 60, events: false });
+  const pages = Object.entries(PAGES).filter(([key]) => !(session.namespace && CLUSTER_PAGES.includes(key)));
   const isLive = isStreamOpen && reach === MAJORITY;
   return (
     <Connectivity.Provider value={{ reach, staleSinceMs, lacksQuorum, silentPeer }}>
@@ -138,7 +142,7 @@ function Shell({ onSignOut }) {
           raftchaos
         </a>
         <nav aria-label="Pages">
-          {Object.entries(PAGES).map(([key, [label]]) => (
+          {pages.map(([key, [label]]) => (
             <a key={key} href={`#/${key}`} aria-current={key === pageKey ? "page" : undefined}>
               {label}
             </a>
@@ -172,6 +176,7 @@ function Shell({ onSignOut }) {
         <span>
           {session.name} ({session.role})
         </span>
+        {session.namespace && <span>namespace {session.namespace}</span>}
         {status && <span>raftchaos {status.version}</span>}
         {status && <span>cluster {status.cluster.slice(0, 8)}</span>}
         {status?.insecure && <span class="state doubt">insecure: anyone who can reach it controls it</span>}
