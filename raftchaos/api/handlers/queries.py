@@ -21,7 +21,7 @@ from raftchaos.api.views import (
     status_view,
 )
 from raftchaos.client.messages.audit import AuditTrail
-from raftchaos.client.messages.cluster import HealthCheck, Nodes, TargetGroup
+from raftchaos.client.messages.cluster import ClusterStatus, HealthCheck, Nodes, TargetGroup
 from raftchaos.client.messages.faults import FaultTypes, ObservedFaults, Proxies
 from raftchaos.common import limits
 from raftchaos.common.errors import NoQuorum, NotFound
@@ -29,6 +29,7 @@ from raftchaos.common.hints import InspectWith
 from raftchaos.common.identity.callers import CALLER
 from raftchaos.measurements.operations import sort_by_requests
 from raftchaos.monitoring.peer_health import PeerHealth
+from raftchaos.node.health.survey import Survey
 from raftchaos.verdicts.assembly.task_views import find_task, page_of_tasks, require_task
 from raftchaos.verdicts.results.tasks import Tasks
 
@@ -47,8 +48,19 @@ async def status(context: Context, request: web.Request) -> web.StreamResponse:
     read = await read_state(context, request)
     view = status_view(context.services, survey, read.envelope, context.now_ms())
     if is_tenant():
-        view = msgspec.structs.replace(view, next_limits_note="not shown to the users of one namespace")
+        view = _status_for_tenant(context, view, read.envelope)
     return json_response(view)
+
+
+def _status_for_tenant(context: Context, whole: ClusterStatus, envelope_fields: EnvelopeFields) -> ClusterStatus:
+    """Return the status without the survey of hosts and objectives, but as unsafe if that survey makes it so."""
+    view = status_view(context.services, Survey(), envelope_fields, context.now_ms())
+    reasons = view.unsafe_reasons
+    if whole.unsafe_reasons != reasons:
+        reasons += ("the cluster has warnings or unchecked nodes, which only its admins see",)
+    return msgspec.structs.replace(
+        view, unsafe_reasons=reasons, next_limits_note="not shown to the users of one namespace"
+    )
 
 
 async def nodes(context: Context, request: web.Request) -> web.StreamResponse:

@@ -1,12 +1,11 @@
 """The peer as the handler of a request sees it, if that request is limited to a namespace."""
 
-from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from typing import Any, Final
 
 from msgspec.structs import replace
 
-from raftchaos.analytics.results.views import Insight, NodeWarnings
 from raftchaos.api.interface import EventGap, EventId, PeerServices, ServiceMapping
 from raftchaos.api.namespaces import reach
 from raftchaos.api.namespaces.views import has_event, has_task, map_within, state_within
@@ -19,7 +18,6 @@ from raftchaos.common.errors import Forbidden, NotFound
 from raftchaos.common.events import Event
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.results.service_map import ServiceMap
-from raftchaos.node.health.reports import ReportedWarnings
 from raftchaos.node.kubernetes.workload_targets import target_workloads
 from raftchaos.raft.replicated_log import ProposalResult
 
@@ -28,6 +26,8 @@ _SHARED_MEMBERS: Final = frozenset(
         # These describe the peers, and say nothing of anybody's work.
         *("name", "cluster", "insecure", "applied_index", "status", "last_confirmed_at", "replication_lag", "health"),
         *("local_halts", "state_hash", "state_difference", "read_barrier", "unsupported_faults"),
+        # The handler of the status tells a tenant only whether there are any warnings.
+        *("own_warnings", "health_reports"),
         # These are given a task from `state`, or an experiment that has passed `resolve_pods`.
         *("reports", "records", "peers", "check_targets", "preview_metrics"),
     }
@@ -78,29 +78,6 @@ class NamespaceServices:
         """Return the faults of the namespace that are active on this peer."""
         runs = {str(run) for run in self.state.runs}
         return [fault for fault in self._services.active_faults() if fault.run in runs]
-
-    def own_warnings(self, insights: Iterable[Insight] | None = None) -> NodeWarnings:
-        """Return this node's warnings, which are about hosts and objectives, and so not for a tenant."""
-        return self._visible_warnings(self._services.own_warnings(insights))
-
-    async def health_reports(self) -> Mapping[str, ReportedWarnings]:
-        """Return the reports of the other nodes. A tenant learns only that they have arrived."""
-        reports = await self._services.health_reports()
-        return {
-            node: report._replace(warnings=self._visible_warnings(report.warnings)) for node, report in reports.items()
-        }
-
-    def _visible_warnings(self, warnings: NodeWarnings) -> NodeWarnings:
-        if self._scope.tenant is None:
-            return warnings
-        return NodeWarnings(
-            node=warnings.node,
-            now_ms=warnings.now_ms,
-            warnings=(),
-            is_analyst_down=False,
-            health_score=None,
-            fault_free_health_score=None,
-        )
 
     async def confirm_reverts(self, task: str | None, timeout: float) -> RevertConfirmation:
         """Ask the nodes whether they have reverted the faults of a task. A tenant may not ask about all faults."""

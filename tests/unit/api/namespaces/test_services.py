@@ -4,6 +4,7 @@ import asyncio
 import json
 import time
 from contextlib import aclosing
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
@@ -15,6 +16,7 @@ from raftchaos.common.identity.impersonation import Confinement, Impersonation
 from raftchaos.common.identity.kubernetes_login import NAMESPACE_HEADER
 from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.suites.planning.submitted_suite import resolve_submitted_suite
+from tests.support.analytics.insights import WARNING
 from tests.support.api.kubernetes_users import pause_of_web, shared
 from tests.support.api.secured_peer import bearer_header
 from tests.support.planned_suites import suite_file
@@ -108,6 +110,15 @@ async def test_discovery_keeps_to_the_namespace_and_forgets_no_other(shared, use
     assert [(link.service, link.dependency) for link in (await client.discover(1)).links] == [("shop/web", "shop/db")]
     assert [service.name for service in watched.seen] == ["shop/db", "shop/web"]
     assert shared.secured.peer.state.seen_services == seen
+
+
+async def test_a_tenant_learns_only_that_there_are_warnings(shared, monkeypatch):
+    peer = shared.secured.peer
+    monkeypatch.setattr(peer, "own_warnings", partial(peer.own_warnings, [WARNING]))
+    assert (await shared.client("root", "shop").status()).warnings
+    status = await shared.client("ann", "shop").status()
+    assert (status.warnings, status.next_limits, status.health_scores) == ((), (), {})
+    assert status.unsafe_reasons[-1].endswith("which only its admins see")
 
 
 async def test_events_keep_to_the_namespace(shared):
