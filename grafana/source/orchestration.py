@@ -273,18 +273,7 @@ _SUITES: Final = Row(
                 "{{suite}}: {{result}}",
                 instant=True,
             ),
-            width=12,
-        ),
-        bars(
-            "Time since the last test",
-            "How long ago did each suite last test something?",
-            Query(
-                f"time() - max by (job, suite) ({selector('raftchaos_suite_last_tested_timestamp_seconds')})",
-                "{{suite}}",
-                instant=True,
-            ),
-            unit="s",
-            width=12,
+            width=24,
         ),
     ),
 )

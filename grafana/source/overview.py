@@ -1,4 +1,4 @@
-"""The overview dashboard, which shows whether it is safe to start an experiment."""
+"""The overview dashboard, which shows whether it is safe to start an experiment, and what the suites have found."""
 
 from typing import Final
 
@@ -12,12 +12,14 @@ from grafana.source.panels import (
     Row,
     bars,
     lines,
+    matrix_panel,
     number,
     states,
     table_panel,
 )
 from grafana.source.queries import Query, cluster, cluster_increase, growth, increase, per_node, rate, selector
 from grafana.source.words import (
+    CELLS,
     HEALTH_NOTE,
     NODE,
     RESULTS,
@@ -28,6 +30,7 @@ from grafana.source.words import (
     node_states,
 )
 from raftchaos.analytics.health import COMPONENT_SCALES, MIN_HEALTHY_SCORE, SATURATED_SHARE
+from raftchaos.experiments.suite_plan import EVENTS_OF_FAULTS, CellEvent
 from raftchaos.monitoring.metrics.catalog.analytics import WarningLevel
 
 UNFINISHED: Final = "~awaitingApproval|pending|running|paused|reverting|recovering"
@@ -83,6 +86,11 @@ _SAFE: Final = " * ".join(
     )
 )
 
+_RESULTS: Final = selector("raftchaos_suite_cell_result")
+_CELLS: Final = f'label_replace({_RESULTS}, "dependency", "{CellEvent.ONE_INSTANCE}", "dependency", "")'
+_MATRIX: Final = f'sort(min by (link, event) (label_join({_CELLS}, "link", " → ", "caller", "dependency")))'
+"""The most urgent result of each link under each event in any suite, with the most urgent first."""
+
 ROWS: Final = (
     Row(
         "Is it safe to start an experiment?",
@@ -126,6 +134,32 @@ ROWS: Final = (
                 "What is the health of the least healthy peer (traffic and machine), from 0 to 100?",
                 Query(f"min({selector('raftchaos_health_score', component='total')} >= 0)"),
                 thresholds=((None, RED), (MIN_HEALTHY_SCORE, YELLOW), (80, GREEN)),
+            ),
+        ),
+    ),
+    Row(
+        "What have the suites found?",
+        (
+            matrix_panel(
+                "Standing matrix",
+                "The worst link comes first. What is the latest result of each link under each event?",
+                _MATRIX,
+                row_label="link",
+                column_label="event",
+                headings={str(fault): str(event) for fault, event in EVENTS_OF_FAULTS.items()},
+                texts=CELLS,
+                width=19,
+            ),
+            bars(
+                "Time since the last test",
+                "A run without a conclusive result does not count. How old is the last run of each suite?",
+                Query(
+                    f"time() - max by (job, suite) ({selector('raftchaos_suite_last_tested_timestamp_seconds')})",
+                    "{{suite}}",
+                    instant=True,
+                ),
+                unit="s",
+                width=5,
             ),
         ),
     ),

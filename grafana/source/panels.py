@@ -36,6 +36,7 @@ SOFT_MAX_BY_UNIT: Final = {"s": 0.001, "percent": 100, "percentunit": 1}
 
 _MIN_COLUMN_PIXELS: Final = 80
 _WIDE_COLUMN_PIXELS: Final = 400
+_ROW_NAME_PIXELS: Final = 220
 
 
 @dataclass(frozen=True, slots=True)
@@ -239,6 +240,39 @@ def table_panel(
             settings["custom.width"] = _WIDE_COLUMN_PIXELS
         overrides = [models.DynamicConfigValue(id_val=name, value=value) for name, value in settings.items()]
         builder.override_by_name(heading, overrides)
+    return Panel(title, builder, width, 8)
+
+
+def matrix_panel(
+    title: str,
+    question: str,
+    expression: str,
+    *,
+    row_label: str,
+    column_label: str,
+    headings: Mapping[str, str],
+    texts: Mapping[str, tuple[str, str]],
+    width: int,
+) -> Panel:
+    """Return a table with a row for each value of one label, and a column for each value of another.
+
+    `headings` maps the values of `column_label` to headings, in display order. `texts` maps a value to a text and a
+    color. The rows keep the order of the expression's result.
+    """
+    query = Query(expression, instant=True, format="table")
+    builder = _common(table.Panel(), title, question, [query], "none", NEUTRAL)
+    grouping = {"rowField": row_label, "columnField": column_label, "valueField": "Value", "emptyValue": "null"}
+    builder.with_transformation(models.DataTransformerConfig(id_val="groupingToMatrix", options=grouping))
+    # Grafana names the first column after both labels.
+    columns = {f"{row_label}\\{column_label}": row_label, **headings}
+    order = {name: index for index, name in enumerate(columns)}
+    organized = {"indexByName": order, "renameByName": columns, "excludeByName": {}}
+    builder.with_transformation(models.DataTransformerConfig(id_val="organize", options=organized))
+    builder.min_width(_MIN_COLUMN_PIXELS)
+    settings = {"noValue": "–", "mappings": [_texts(texts)], "custom.cellOptions": {"type": "color-text"}}
+    overrides = [models.DynamicConfigValue(id_val=name, value=value) for name, value in settings.items()]
+    builder.override_by_regexp(f"/^(?!{row_label}$).*/", overrides)
+    builder.override_by_name(row_label, [models.DynamicConfigValue(id_val="custom.minWidth", value=_ROW_NAME_PIXELS)])
     return Panel(title, builder, width, 8)
 
 

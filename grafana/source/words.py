@@ -4,6 +4,7 @@ from typing import Final
 
 from grafana.source.panels import BLUE, GREEN, GREY, RED, YELLOW
 from grafana.source.queries import selector
+from raftchaos.monitoring.metrics.catalog.orchestration import CELL_RESULTS
 
 ValueTexts = dict[str, tuple[str, str]]
 
@@ -46,6 +47,20 @@ HEALTH_NOTE: Final = "A node without traffic, or in its first seconds, has the s
 
 STATUSES: Final = {text: color for texts in (NODE, TASK) for text, color in texts.values()}
 """The colours of the statuses of nodes and tasks."""
+
+_CELL_TEXTS: Final = {
+    "failed": ("✕ failed", RED),
+    "weaker": ("! weaker", YELLOW),
+    "accepted": ("accepted", GREY),
+    "couldNotTell": ("! inconclusive", YELLOW),
+    "notRun": ("not run", GREY),
+    "outdated": ("outdated", GREY),
+    "gone": ("! gone", YELLOW),
+    "passed": ("✓ passed", GREEN),
+    "doesNotApply": ("n/a", GREY),
+}
+CELLS: Final = {str(code): _CELL_TEXTS[result] for code, result in enumerate(CELL_RESULTS)}
+"""The text and the color of each value of `raftchaos_suite_cell_result`."""
 
 STEPS: Final = {"waiting": GREY, "running": BLUE, "succeeded": GREEN, "failed": RED, "skipped": YELLOW}
 HTTP_STATUSES: Final = {"1xx": GREY, "2xx": GREEN, "3xx": BLUE, "4xx": YELLOW, "5xx": RED, "broken": "dark-red"}

@@ -1,4 +1,4 @@
-"""The metric families for the standing result matrix: the cells that need attention, and the counts of each suite.
+"""The metric families for the standing result matrix: the cells that need attention, and each suite's results.
 
 Only the leader has any series, because cells and peers both grow with the system, and copies would multiply them.
 
@@ -12,8 +12,9 @@ from typing import Final, NamedTuple
 
 from raftchaos.cluster.state.cells import CellKey, StoredCell
 from raftchaos.cluster.state.cluster_state import ClusterState
+from raftchaos.experiments.cells import CellStatus, MatrixCell
 from raftchaos.experiments.suites import SuiteCounts
-from raftchaos.monitoring.metrics.catalog.orchestration import CELL_COUNTS
+from raftchaos.monitoring.metrics.catalog.orchestration import CELL_COUNTS, CELL_RESULTS
 from raftchaos.monitoring.metrics.families import Family, Sample, by_label, family
 from raftchaos.suites.problems import last_tested_ms
 from raftchaos.suites.runs.standing import alerting_cells, latest_run, standing_matrix, suite_cell_keys
@@ -23,9 +24,10 @@ _MAX_AGE_MS: Final = 3600_000
 
 
 class _Counted(NamedTuple):
-    """The counts of a suite, and what they follow from."""
+    """The counts and the results of a suite, and what they follow from."""
 
     counts: SuiteCounts
+    results: Sequence[Sample]
     at_ms: int
     sources: Sequence[object]
     """The saved suite, its latest run, and what discovery has seen."""
@@ -54,6 +56,8 @@ class MatrixSeries:
         names = sorted({*state.suites, *(run.name for run in state.finished_suite_runs.values())})
         self._counted = {name: self._count(state, name, now_ms) for name in names}
         yield from _count_families({name: counted.counts for name, counted in self._counted.items()})
+        results = (sample for counted in self._counted.values() for sample in counted.results)
+        yield family("raftchaos_suite_cell_result", results)
         tested_ms = {name: last_tested_ms(state, name) for name in names}
         yield by_label(
             "raftchaos_suite_last_tested_timestamp_seconds",
@@ -83,11 +87,22 @@ class MatrixSeries:
         matrix = standing_matrix(state, name, now_ms)
         counts = SuiteCounts() if matrix is None else matrix.counts
         keys = list(suite_cell_keys(state, name))
-        return _Counted(counts, now_ms, sources, keys, list(map(state.cells.get, keys)))
+        results = _result_samples(name, () if matrix is None else matrix.cells)
+        return _Counted(counts, results, now_ms, sources, keys, list(map(state.cells.get, keys)))
 
 
 def _are_same_objects(first: Sequence[object], second: Sequence[object]) -> bool:
     return len(first) == len(second) and all(map(operator.is_, first, second, strict=True))
+
+
+def _result_samples(suite: str, cells: Sequence[MatrixCell]) -> list[Sample]:
+    codes: dict[tuple[str, ...], int] = {}
+    for cell in cells:
+        code = CELL_RESULTS.index("weaker" if cell.status is CellStatus.PASSED and cell.is_weaker else cell.status)
+        labels = (suite, cell.position.service, cell.position.dependency or "", str(cell.position.fault))
+        # Cells of several environments share a series, which has the most urgent result.
+        codes[labels] = min(codes.get(labels, code), code)
+    return sorted(codes.items())
 
 
 def _since_samples(times_ms: Sequence[tuple[StoredCell, int | None]]) -> list[Sample]:

@@ -60,6 +60,7 @@ EMPTY: Final = {
     "raftchaos_schedule_skipping",
     "raftchaos_cell_weaker_since_timestamp_seconds",
     "raftchaos_service_broken",
+    "raftchaos_suite_cell_result",
     "raftchaos_suite_cells",
     "raftchaos_suite_last_tested_timestamp_seconds",
     "raftchaos_suite_overdue",

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Final
 
 from raftchaos.monitoring.metrics.catalog.analytics import INSIGHT_VALUES
+from raftchaos.monitoring.metrics.catalog.orchestration import CELL_RESULTS
 from tests.support.analytics import filling_disks
 from tests.support.services.prometheus_server import DAY
 from tests.system.dashboards.answers import Answer
@@ -48,6 +49,10 @@ OVERVIEW: Final[dict[str, Fact]] = {
     "Active faults": lambda data, record: data.last == 0 and data.peak == NODES,
     "Faults without a lease": lambda data, record: data.last == 0,
     "Worst health": lambda data, record: 0 <= data.least < 95 and data.peak <= 100,
+    "Standing matrix": lambda data, record: (
+        data.of(link="shop → web", event="errors").last == CELL_RESULTS.index("failed")
+    ),
+    "Time since the last test": lambda data, record: data.names("suite") == {"weekly"} and data.last >= 0,
     "Nodes": lambda data, record: data.names("node") == NODE_NAMES and data.of(node=record.killed).peak == 3,
     "Unfinished tasks": lambda data, record: data.of(status="running").peak == 1,
     "Ended tasks": lambda data, record: all(
@@ -132,7 +137,6 @@ ORCHESTRATION: Final[dict[str, Fact]] = {
     ),
     "Cells that passed": lambda data, record: data.names("suite") == {"weekly"} and data.last == 0,
     "Cells by result": lambda data, record: data.names("result") == {"failed"} and data.last == 1,
-    "Time since the last test": lambda data, record: data.names("suite") == {"weekly"} and data.last >= 0,
     "Trend of the cells that passed": lambda data, record: len(data.series) == 1 and set(data.values) == {0},
     "Steps by status": lambda data, record: data.of(status="failed").peak == 1,
     "Failed steps": lambda data, record: data.peak >= 1,

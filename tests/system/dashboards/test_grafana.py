@@ -35,6 +35,7 @@ PANELS = {
     for file in sorted(FOLDER.glob("*.json"))
     for panel in lint.panels(json.loads(file.read_text()))
 }
+MATRIX = "raftchaos-overview: Standing matrix"
 VARIABLES = {**ALL_SELECTED, "$__rate_interval": "40s"}
 HISTORY_SECONDS = 300
 FORECAST_METRICS = ("disk_percent", "cpu_percent", "memory_percent")
@@ -50,8 +51,12 @@ def label_sets(metric: Metric) -> Iterator[dict[str, str]]:
     choices = {name: (name,) if isinstance(values, DynamicLabel) else values for name, values in metric.labels.items()}
     if metric.labels.get("metric") is DynamicLabel.SERIES_METRIC:
         choices["metric"] = FORECAST_METRICS
+    if metric.name == "raftchaos_suite_cell_result":
+        choices |= {"dependency": ("db", ""), "event": ("down", "slow")}
     for values in itertools.product(*choices.values()):
         labels = {"job": "raftchaos", "instance": "peer", **dict(zip(choices, values, strict=True))}
+        if labels.get("dependency") == "" and labels["event"] == "slow":
+            continue  # The matrix has a gap.
         if "series" in labels and "metric" in labels:
             labels["series"] = labels["metric"]
         yield labels
@@ -118,7 +123,7 @@ def test_a_panel_gets_values_that_it_can_show(outputs: dict[str, Json], name: st
     assert all(field["name"].strip() and field["config"]["unit"] for field in numbers)
     if panel["type"] == "heatmap":
         assert output["frameTypes"] == ["heatmap-rows"]
-    if panel["type"] == "table":
+    if panel["type"] == "table" and name != MATRIX:
         (organize,) = (step["options"] for step in panel["transformations"] if step["id"] == "organize")
         headings = [
             organize["renameByName"][name] for name in sorted(organize["indexByName"], key=organize["indexByName"].get)
@@ -126,6 +131,14 @@ def test_a_panel_gets_values_that_it_can_show(outputs: dict[str, Json], name: st
         assert len(output["frameTypes"]) == 1
         assert [field["name"] for field in output["fields"]] == headings
         assert all(field["config"]["noValue"] == "–" for field in output["fields"])
+
+
+def test_the_matrix_has_a_row_for_each_link_and_a_column_for_each_event(outputs: dict[str, Json]) -> None:
+    assert [(field["name"], set(field["texts"])) for field in outputs[MATRIX]["fields"]] == [
+        ("link", {"caller → db", "caller → one instance"}),
+        ("slow", {"! weaker", "–"}),
+        ("long outage", {"! weaker"}),
+    ]
 
 
 @pytest.mark.parametrize("name", [name for name in PANELS if ": Forecast of " in name])

@@ -55,6 +55,7 @@ EMPTY_AT_FIRST = {
     "Cells that passed": _ENDED,
     "Trend of the cells that passed": _ENDED,
     "Cells by result": _ENDED,
+    "Standing matrix": _ENDED,
     "Time since the last test": _ENDED,
     "Time to revert": "no fault has ended",
     "Time to detect": "an anomaly is found after a minute or two",

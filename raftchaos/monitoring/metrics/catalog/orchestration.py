@@ -13,6 +13,19 @@ from raftchaos.monitoring.metrics.catalog.metric import OTHER, DynamicLabel, Lab
 TASK_STATUSES: Final = tuple(str(status) for status in TaskStatus)
 CELL_COUNTS: Final = ("passed", "failed", "accepted", "could_not_tell", "not_applicable", "not_run", "gone", "outdated")
 """The fields of `SuiteCounts` that add up to all cells."""
+CELL_RESULTS: Final = (
+    "failed",
+    "weaker",
+    "accepted",
+    "couldNotTell",
+    "notRun",
+    "outdated",
+    "gone",
+    "passed",
+    "doesNotApply",
+)
+"""The standing results of a cell, most urgent first: a `CellStatus`, or a pass with clearly worse figures."""
+_RESULT_CODES: Final = ", ".join(f"{code} {name}" for code, name in enumerate(CELL_RESULTS))
 _CELL_LABELS: Final[dict[str, LabelValues]] = {
     "experiment": DynamicLabel.CELLS,
     "caller": DynamicLabel.CELL_SERVICE,
@@ -148,6 +161,18 @@ METRICS: Final = (
         unit="seconds",
         description="When a repetition confirmed that a cell's figures are worse; exported only by the leader",
         labels=_CELL_LABELS,
+    ),
+    Metric(
+        name="raftchaos_suite_cell_result",
+        type="gauge",
+        unit="code",
+        description=f"A cell's standing result ({_RESULT_CODES}); exported only by the leader",
+        labels={
+            "suite": DynamicLabel.SUITES,
+            "caller": DynamicLabel.CELL_SERVICE,
+            "dependency": DynamicLabel.CELL_DEPENDENCY,
+            "event": DynamicLabel.CELL_FAULT,
+        },
     ),
     Metric(
         name="raftchaos_suite_cells",

@@ -8,9 +8,11 @@ from msgspec.structs import replace
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.common.errors import Refused
+from raftchaos.experiments.cells import CellStatus
 from raftchaos.experiments.suite_plan import DEFAULT_MAX_RESULT_AGE_DAYS
 from raftchaos.experiments.suites import SavedSuite
 from raftchaos.monitoring.metrics import matrix_series
+from raftchaos.monitoring.metrics.catalog.orchestration import CELL_RESULTS
 from raftchaos.monitoring.metrics.families import render
 from raftchaos.monitoring.metrics.matrix_series import MatrixSeries
 from tests.support.core.suite_cluster import FAILS, NOT_APPLICABLE, SuiteCluster, cell_experiment, suite_of
@@ -78,6 +80,19 @@ def test_a_cell_alerts_until_the_saved_suite_accepts_it(cluster: SuiteCluster, s
     assert scrape(FAILING) == {(DOWN, "shop", "db", "down", ""): failing.history.failing_since_ms / 1000}
     cluster.must(c.SaveSuite(SavedSuite(suite_of(SLOW, cell_experiment(DOWN, acceptance="known")))))
     assert scrape(FAILING) == {}
+
+
+def test_each_cell_of_a_suite_has_its_result(cluster: SuiteCluster, scrape: Scrape) -> None:
+    cluster.script[DOWN] = [FAILS]
+    cluster.complete(suite_of(SLOW, DOWN))
+    cluster.must(c.SaveSuite(SavedSuite(suite_of(SLOW, DOWN, "shop-db-failover"))))
+    results = {labels: CELL_RESULTS[int(code)] for labels, code in scrape("raftchaos_suite_cell_result").items()}
+    assert results == {
+        ("weekly", "shop", "db", "slow"): "passed",
+        ("weekly", "shop", "db", "down"): "failed",
+        ("weekly", "shop", "db", "failover"): "notRun",
+    }
+    assert set(CELL_RESULTS) == {*CellStatus, "weaker"}
 
 
 def test_a_weaker_cell_has_a_series(cluster: SuiteCluster, scrape: Scrape) -> None:
