@@ -9,13 +9,16 @@ from raftchaos.client.messages.suite_plans import WatchBody, WatchedServices
 from raftchaos.common.identity.callers import CALLER
 from raftchaos.faults.results.service_map import DEFAULT_WATCH_SECONDS, MAX_WATCH_SECONDS, ServiceMap
 from raftchaos.suites.planning.discovery_memory import memory_commands
+from raftchaos.suites.planning.system_programs import is_raftchaos, is_system_program
 
 
 async def service_map(context: Context, request: web.Request) -> web.StreamResponse:
     """Let all nodes watch their TCP connections, and return which service calls which."""
     seconds = _watch_seconds(request)
     read = await read_state(context, request)
-    return json_response(replace(await context.services.service_mapper.service_map(seconds), **read.envelope))
+    watched = await context.services.service_mapper.service_map(seconds)
+    system_programs = tuple(each.name for each in watched.services if is_system_program(each) or is_raftchaos(each))
+    return json_response(replace(watched, system_programs=system_programs, **read.envelope))
 
 
 async def node_inventory(context: Context, request: web.Request) -> web.StreamResponse:

@@ -1,7 +1,7 @@
 """Handlers for schedules and freezes."""
 
 import secrets
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Final
 
 from aiohttp import web
@@ -34,6 +34,8 @@ from raftchaos.verdicts.assembly.task_views import latest_task_starts
 from raftchaos.verdicts.results.tasks import ScheduleBody
 
 _MAX_UPCOMING_TIMES: Final = 5
+_FOREVER_MS: Final = 200_000_000_000_000
+"""A freeze that ends later, after the year 8300, has no start time behind it. Calendars end soon after."""
 _TIME_UNITS: Final = ((86_400, "days"), (3600, "h"), (60, "min"), (1, "s"))
 
 
@@ -109,6 +111,10 @@ async def freezes(context: Context, request: web.Request) -> web.StreamResponse:
 async def create_freeze(context: Context, request: web.Request) -> web.StreamResponse:
     """Create a freeze: a period during which no new task is accepted. Running tasks continue."""
     body = await parse_body(request, FreezeBody)
+    if body.to_ms <= body.from_ms:
+        raise UsageError("the freeze ends before it begins", details={"field": "toMs"})
+    if body.to_ms <= context.now_ms():
+        raise UsageError("the freeze ends in the past, so it would prevent nothing", details={"field": "toMs"})
     new_freeze = Freeze(body.id or f"freeze-{secrets.token_hex(4)}", body.from_ms, body.to_ms, body.reason)
     await await_write(context, context.services.execute(AddFreeze(new_freeze)))
     return json_response(
@@ -157,7 +163,7 @@ def _find_schedule(schedules_by_name: dict[str, Schedule], request: web.Request)
 
 
 def _schedule_view(schedule: Schedule, state: ClusterState) -> ScheduleView:
-    upcoming = () if schedule.suspended else tuple(upcoming_times(schedule))
+    upcoming = () if schedule.suspended else tuple(upcoming_times(schedule, state.freezes.values()))
     firings = tuple(
         FiringView(firing.at_ms, firing.task, firing.reason, _task_outcome(state, firing.task))
         for firing in schedule.firings
@@ -202,17 +208,34 @@ def _task_outcome(state: ClusterState, task: str) -> str:
     return decode_summary(state.finished_tasks[task]).verdict if task in state.finished_tasks else ""
 
 
-def upcoming_times(schedule: AnySchedule) -> Iterator[int]:
-    """Yield the next start times.
+def upcoming_times(schedule: AnySchedule, freezes: Collection[Freeze]) -> Iterator[int]:
+    """Yield the next start times that no freeze covers.
 
-    For a schedule with random intervals (`mean_seconds`), yield only the first, to keep the others unpredictable.
+    For a schedule with random intervals (`mean_seconds`), yield only the first, to keep the others unpredictable. If a
+    freeze covers that one, the next is not drawn yet, so the end of the freeze stands for it.
     """
     due_ms = schedule.next_due_ms
-    for _ in range(1 if schedule.timing.mean_seconds else _MAX_UPCOMING_TIMES):
-        if not due_ms:
+    if due_ms and schedule.timing.mean_seconds:
+        if (free_ms := _first_free_ms(freezes, due_ms)) < _FOREVER_MS:
+            yield free_ms
+        return
+    count = 0
+    while due_ms and count < _MAX_UPCOMING_TIMES:
+        free_ms = _first_free_ms(freezes, due_ms)
+        if free_ms == due_ms:
+            yield due_ms
+            count += 1
+        elif free_ms >= _FOREVER_MS:
             return
-        yield due_ms
-        due_ms = next_due_ms(schedule.timing, due_ms, schedule.name)
+        due_ms = next_due_ms(schedule.timing, max(due_ms, free_ms - 1), schedule.name)
+
+
+def _first_free_ms(freezes: Collection[Freeze], at_ms: int) -> int:
+    """Return the first time from `at_ms` on that no freeze covers."""
+    for freeze in sorted(freezes, key=lambda freeze: freeze.from_ms):
+        if freeze.from_ms <= at_ms < freeze.to_ms:
+            at_ms = freeze.to_ms
+    return at_ms
 
 
 def describe_timing(timing: ScheduleTiming) -> str:

@@ -34,7 +34,7 @@ from raftchaos.client.messages.suites import (
     SuiteView,
 )
 from raftchaos.cluster.state.cluster_state import ClusterState
-from raftchaos.cluster.state.suite_runs import SuiteRunOptions
+from raftchaos.cluster.state.suite_runs import SuiteRun, SuiteRunOptions
 from raftchaos.cluster.state_machine import commands
 from raftchaos.common.errors import Conflict, NotFound, UsageError
 from raftchaos.common.hints import InspectWith
@@ -45,9 +45,11 @@ from raftchaos.experiments.schedules import SuiteSchedule
 from raftchaos.experiments.spec.cron import next_due_ms
 from raftchaos.experiments.suites import ResolvedSuite, SavedSuite, SuiteCounts, SystemPart
 from raftchaos.experiments.validation.suite_plan import suite_document
+from raftchaos.suites.report.links import link_results
 from raftchaos.suites.report.run_view import matrix_view, run_rows, run_view
 from raftchaos.suites.runs.entries import cells_of_suite
-from raftchaos.suites.runs.standing import standing_counts, standing_matrix
+from raftchaos.suites.runs.standing import latest_run, standing_counts, standing_matrix
+from raftchaos.suites.runs.start import find_resumed_run
 
 _LISTING_MAX_AGE_MS: Final = 60_000
 """Only the age of a result, which is limited in days, can change a listing while the state stays the same."""
@@ -188,7 +190,7 @@ def find_run_view(state: ClusterState, run_id: str, now_ms: int) -> SuiteRunView
     if stored_run is None:
         hint = InspectWith("raftchaos suite list", "the suites and their runs")
         raise NotFound(f"there is no suite run {run_id[:100]!r}", hint=hint)
-    return run_view(state, stored_run, now_ms)
+    return replace(run_view(state, stored_run, now_ms), is_resumable=_is_resumable(state, stored_run, now_ms))
 
 
 def find_matrix_view(state: ClusterState, name: str, now_ms: int) -> SuiteRunView | None:
@@ -202,6 +204,14 @@ def find_matrix_view(state: ClusterState, name: str, now_ms: int) -> SuiteRunVie
 def _matrix_before_first_run(state: ClusterState, name: str, now_ms: int) -> SuiteRunView | None:
     standing = standing_matrix(state, name, now_ms)
     return None if standing is None else replace(run_view(state, standing.run, now_ms), progress=None)
+
+
+def _is_resumable(state: ClusterState, run: SuiteRun, now_ms: int) -> bool:
+    if run.outcome is None or latest_run(state, run.name) is not run:
+        return False
+    if any(entry.result is not None for entry in run.entries):
+        return find_resumed_run(state, run, now_ms) is run
+    return run.stop_reason is not None  # It has no result to keep, so any start continues it.
 
 
 def _run_id(body: StartSuiteBody, suite_name: str) -> str:
@@ -279,13 +289,18 @@ def _suites_view(state: ClusterState, now_ms: int) -> Suites:
     global _latest_listing
     listing = _latest_listing
     if listing is None or listing.state is not state or abs(now_ms - listing.computed_ms) > _LISTING_MAX_AGE_MS:
-        views = tuple(_suite_view(state, name, now_ms) for name in sorted(state.suites))
-        listing = _Listing(state, now_ms, Suites(suites=views))
+        runs = (*state.finished_suite_runs.values(), *state.suite_runs.values())
+        names = sorted({*state.suites, *(run.name for run in runs)})
+        matrices = {name: found for name in names if (found := standing_matrix(state, name, now_ms))}
+        views = tuple(_suite_view(state, name, now_ms, matrices[name].counts) for name in sorted(state.suites))
+        # Several suites can have the same cell.
+        cells = {(cell.position, cell.task): cell for found in matrices.values() for cell in found.cells}
+        listing = _Listing(state, now_ms, Suites(suites=views, links=tuple(link_results(list(cells.values())))))
         _latest_listing = listing
     return listing.suites
 
 
-def _suite_view(state: ClusterState, name: str, now_ms: int) -> SuiteView:
+def _suite_view(state: ClusterState, name: str, now_ms: int, counts: SuiteCounts | None = None) -> SuiteView:
     saved = find_suite(state, name)
     cells = cells_of_suite(state, saved.suite).values()
     links = dict.fromkeys((cell.definition.service, cell.definition.dependency) for cell in cells if cell.definition)
@@ -296,7 +311,7 @@ def _suite_view(state: ClusterState, name: str, now_ms: int) -> SuiteView:
         cell_count=len(cells),
         services=tuple(sorted({service for service, _ in links})),
         links=tuple(SystemPart(service, dependency) for service, dependency in links),
-        counts=standing_counts(state, name, now_ms) or SuiteCounts(),
+        counts=counts or standing_counts(state, name, now_ms) or SuiteCounts(),
         schedule=None if saved.schedule is None else _schedule_view(state, saved.schedule),
         window_seconds=saved.suite.window_seconds,
         may_restart_services=saved.suite.may_restart_services,
@@ -316,7 +331,7 @@ def _schedule_view(state: ClusterState, schedule: SuiteSchedule) -> SuiteSchedul
         when=describe_timing(schedule.timing),
         time_zone=schedule.timing.time_zone,
         suspended=schedule.suspended,
-        upcoming_ms=() if schedule.suspended else tuple(upcoming_times(schedule)),
+        upcoming_ms=() if schedule.suspended else tuple(upcoming_times(schedule, state.freezes.values())),
         firings=tuple(firings),
         owner=schedule.saved_by,
     )

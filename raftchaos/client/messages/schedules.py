@@ -43,8 +43,7 @@ class ScheduleView(ApiResponse, frozen=True, kw_only=True):
     policy: ConcurrencyPolicy
     suspended: bool
     upcoming_ms: tuple[int, ...]
-    """The next firing times in milliseconds since the epoch. There are none if the schedule is suspended or finished.
-    """
+    """The next firing times that no freeze covers. There are none if the schedule is suspended or finished."""
     firings: tuple[FiringView, ...]
     """The most recent firings, oldest first."""
     digest: str

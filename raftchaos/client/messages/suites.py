@@ -6,7 +6,7 @@ from msgspec import Meta
 
 from raftchaos.client.messages.schedules import FiringView
 from raftchaos.client.messages.suite_plans import ChaosSuiteDocument
-from raftchaos.client.messages.suite_summary import SuiteSummary
+from raftchaos.client.messages.suite_summary import LinkResult, SuiteSummary
 from raftchaos.common import limits
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.schema.api_body import ApiObject, ApiRequestBody, ApiResponse, Flag, Reason
@@ -174,6 +174,8 @@ class SuiteRunView(ApiResponse, frozen=True, kw_only=True):
     """The services of the suite that run nowhere, and its links whose dependency runs nowhere."""
     resumed_run: str | None
     """The run that this one continues. It is null if none was asked for, or if the cluster knows none."""
+    is_resumable: bool = False
+    """Whether the run has ended with work left, and a start of its suite with `resume` would continue it."""
     failed_check: str | None = None
     """The check that has ended the run before its first fault, and the cause."""
     kept_count: int
@@ -198,7 +200,7 @@ class SuiteScheduleView(ApiObject, frozen=True, kw_only=True):
     time_zone: str
     suspended: bool
     upcoming_ms: tuple[int, ...]
-    """The next firing times. There are none if the schedule is suspended or finished."""
+    """The next firing times that no freeze covers. There are none if the schedule is suspended or finished."""
     firings: tuple[FiringView, ...]
     """The most recent firings, oldest first. Their `task` is the ID of a suite run, and their `outcome` its status."""
     owner: str
@@ -251,3 +253,5 @@ class Suites(ApiResponse, frozen=True, kw_only=True):
     """All saved suites, sorted by name."""
 
     suites: tuple[SuiteView, ...]
+    links: tuple[LinkResult, ...] = ()
+    """The standing result of each link that any suite tests, including the unsaved suites of kept runs."""

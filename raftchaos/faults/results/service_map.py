@@ -155,6 +155,8 @@ class ServiceMap(ApiResponse, frozen=True, kw_only=True):
     missing_nodes: tuple[MissingNode, ...]
     other_names: tuple[str, ...] = ()
     """The names of what runs but is not among `services`, such as a worker that made no call."""
+    system_programs: tuple[str, ...] = ()
+    """Those of `services` that belong to the platform or to raftchaos. No suite is proposed for their calls."""
 
     def lacks(self, name: str) -> bool:
         """Return whether it is certain that no service has a name, because every node has listed all of its own."""

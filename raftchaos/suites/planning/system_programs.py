@@ -11,6 +11,7 @@ from typing import Final
 from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.common.schema.names import SYSTEM_NAMESPACES
 from raftchaos.faults.results.inventory import OWN_SERVICE, ServiceKind
+from raftchaos.faults.results.service_map import MappedService
 
 _OPERATING_SYSTEM: Final = """
     systemd systemd-* init dbus dbus-* cron crond atd NetworkManager dhclient dhcpcd avahi-daemon cups cupsd
@@ -36,7 +37,7 @@ _PATTERNS: Final = " ".join(
 _SYSTEM_NAME: Final = re.compile("|".join(map(fnmatch.translate, _PATTERNS)))
 
 
-def is_system_program(service: SeenService) -> bool:
+def is_system_program(service: SeenService | MappedService) -> bool:
     """Return whether a service is part of the operating system, of Kubernetes, or of their usual tools."""
     if service.kind is ServiceKind.WORKLOAD and service.name.partition("/")[0] in SYSTEM_NAMESPACES:
         return True
@@ -44,6 +45,6 @@ def is_system_program(service: SeenService) -> bool:
     return _SYSTEM_NAME.match(name) is not None
 
 
-def is_raftchaos(service: SeenService) -> bool:
+def is_raftchaos(service: SeenService | MappedService) -> bool:
     """Return whether a service is raftchaos itself, or lies in its namespace or Compose project."""
     return OWN_SERVICE in service.name.split("/")

@@ -116,7 +116,7 @@ def page_of_tasks(
 
     Args:
         after: The id of the last task on the previous page, or "" for the first page.
-        search: Words that must all occur in a task's id, name, description, status or verdict, in any case.
+        search: Words that must all occur in a task's id, name, description, status or outcome, in any case.
     """
     task_ids = _ordered_task_ids(state)
     if after:
@@ -160,9 +160,15 @@ def _matches(state: ClusterState, task_id: str, words: Sequence[str]) -> bool:
         texts = (task.orchestration.name, task.orchestration.description, task.status)
     else:
         summary = decode_summary(state.finished_tasks[task_id])
-        texts = (summary.name, summary.description, summary.status, summary.verdict)
+        texts = (summary.name, summary.description, summary.status, summary.verdict, *_outcome_texts(summary))
     text = " ".join((task_id, *texts)).casefold()
     return all(word in text for word in words)
+
+
+def _outcome_texts(summary: FinishedTask) -> Iterator[str]:
+    yield describe_explanation(summary.explanation)
+    if summary.evaluation.recovery_failure is not None:
+        yield "did not recover"  # The result matrix has these words for it.
 
 
 def _ordered_task_ids(state: ClusterState) -> list[str]:
