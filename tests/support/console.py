@@ -68,6 +68,12 @@ async def toggle(browser: Browser, label: str) -> None:
     await browser.press(" ")
 
 
+async def sees_error_at(browser: Browser, field: str, words: str) -> None:
+    """Wait until the input with this name is marked as invalid, and described by these words."""
+    description = f"document.querySelector('[name={field}][aria-invalid=true]')?.getAttribute('aria-describedby')"
+    await browser.until(f"document.getElementById({description})?.innerText.includes({json.dumps(words)})")
+
+
 async def check_fit(browser: Browser) -> None:
     """Assert that the page fits a phone and a desktop. Unlike `check_layout`, this needs no network."""
     for pixels in (375, 1280):
@@ -108,6 +114,12 @@ async def table_rows(browser: Browser, label: str) -> list[dict[str, str]]:
 async def opened_task(browser: Browser, other_than: str = "") -> str:
     await browser.until(f"location.hash.startsWith('#/tasks/') && location.hash !== '#/tasks/{other_than}'")
     return (await browser.value("location.hash")).removeprefix("#/tasks/")
+
+
+async def opened_run(browser: Browser, other_than: str = "") -> str:
+    prefix = "#/services/runs/"
+    await browser.until(f"location.hash.startsWith('{prefix}') && location.hash !== '{prefix}{other_than}'")
+    return str(await browser.value("location.hash")).removeprefix(prefix)
 
 
 async def finished_suite_run(peer: PeerProcess, run_id: str) -> Any:

@@ -22,7 +22,8 @@ _FIRST_USER_ID = 47_300
 def service_chain(folder: Path, names: Sequence[str]) -> Iterator[list[int]]:
     """Run a service for each name, and yield their ports. They stay idle, with one open connection to the next.
 
-    For root, each has its own user, so that a fault can tell them apart.
+    For root, each has its own user, so that a fault can tell them apart. One whose name begins with `fragile` stays
+    broken after its first failed call.
     """
     ports: list[int] = []
     with contextlib.ExitStack() as cleanup:
@@ -65,9 +66,14 @@ def _call(port: int, timeout: float) -> bool:
 
 
 def _serve(next_port: int | None) -> None:
+    is_fragile = Path(sys.argv[0]).name.startswith("fragile")
+    is_broken = threading.Event()
+
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self) -> None:
-            works = next_port is None or _call(next_port, _CALL_TIMEOUT_SECONDS)
+            works = next_port is None or (not is_broken.is_set() and _call(next_port, _CALL_TIMEOUT_SECONDS))
+            if is_fragile and not works:
+                is_broken.set()
             self.send_response(200 if works else 503)
             self.send_header("Content-Length", "0")
             self.end_headers()

@@ -169,12 +169,11 @@ async def test_figures_under_faults_leave_out_the_time_between_the_faults(
     task = await asyncio.to_thread(idle_shop.cluster.submit, orchestration("parallel", steps, steadyState=[probe]))
     view = await asyncio.to_thread(idle_shop.cluster.wait_task, task, 120)
     await go_to(browser, f"tasks/{task}")
-    await browser.sees("Clients under faults")
+    await browser.sees("served, since the first fault")
     rows = await browser.value(
         "[...document.querySelectorAll('tr')].map((row) => [...row.cells].map((cell) => cell.innerText))"
     )
     _, _, requests, _, median, *_ = next(row for row in rows if row[0].startswith("served") and "under faults" in row)
     assert 12 <= int(requests) <= 16
     assert float(median.removesuffix(" ms").replace(",", "")) >= 280  # A histogram has rounded it.
-    await browser.sees(f"of {requests} requests failed")
     assert "for 14 s" in view["reasons"][0]["text"]

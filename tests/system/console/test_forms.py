@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 import yaml
 
-from tests.support.console import go_to, open_draft, opened_task, table_rows, type_into
+from tests.support.console import check_fit, go_to, open_draft, opened_task, sees_error_at, table_rows, type_into
 from tests.support.processes.browser_driver import Browser
 from tests.support.processes.cluster_driver import PeerProcess, Shop
 
@@ -139,3 +139,50 @@ async def test_a_double_click_adds_one_freeze(peer: PeerProcess, browser: Browse
     assert [row["Why"] for row in await table_rows(browser, "Freezes")] == ["stocktaking"]
     (freeze,) = peer.get("/api/v1/freezes")["freezes"]
     peer.delete(f"/api/v1/freezes/{freeze['id']}")
+
+
+async def test_the_errors_of_a_proxy_stand_at_their_fields(
+    idle_shop: Shop, peer: PeerProcess, browser: Browser
+) -> None:
+    taken = f"127.0.0.1:{idle_shop.ports['node-1']}"
+    valid = {"name": "second", "listen": "127.0.0.1:0", "upstream": f"127.0.0.1:{idle_shop.upstream.port}"}
+    await go_to(browser, "proxies")
+    await browser.click("Add a proxy on node-1")
+    for field, text, words in (
+        ("name", "My Shop", "My Shop"),
+        ("name", "web", "already exists"),
+        ("upstream", "no port", "no port"),
+        ("listen", taken, taken),
+        ("cluster", "many", "many"),
+    ):
+        for name, value in {**valid, field: text}.items():
+            await type_into(browser, name, value)
+        await browser.press("Enter")
+        await sees_error_at(browser, field, words)
+        assert await browser.value("document.activeElement.name") == field
+        await browser.until("!document.querySelector('dialog, form [aria-disabled=true]')")
+    await check_fit(browser)
+    browser.forget_failed_requests()
+
+
+async def test_a_freeze_in_the_past_is_refused_at_its_field(peer: PeerProcess, browser: Browser) -> None:
+    await go_to(browser, "schedules")
+    await browser.click("Add a freeze")
+    for years, words in ((("2001", "2002"), "ends in the past"), (("2098", "2097"), "ends before it begins")):
+        for field, year in zip(("from", "to"), years, strict=True):
+            element = f"document.querySelector('[name={field}]')"
+            await browser.value(f"{element}.value = '{year}-01-01T10:00'; {element}.dispatchEvent(new Event('input'))")
+        await browser.click("Keep it free")
+        await sees_error_at(browser, "to", words)
+    browser.forget_failed_requests()
+
+
+async def test_a_reload_keeps_the_form_of_a_fault(peer: PeerProcess, browser: Browser) -> None:
+    await fill_in_latency(browser, "http://127.0.0.1:1/cart")
+    await browser.value("window.isOld = true")
+    await browser.call("Page.reload")
+    await browser.until("!window.isOld && document.querySelector('pre')?.innerText.includes('latencyMs: 20')")
+    values = "['page', 'seconds', 'field-latencyMs'].map((id) => document.getElementById(id).value)"
+    assert await browser.value(values) == ["http://127.0.0.1:1/cart", "3", "20"]
+    await type_into(browser, "seconds", "0,5")
+    await browser.until("document.querySelector('#seconds[aria-invalid=true] + .error')?.innerText.includes('0.5')")

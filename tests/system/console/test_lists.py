@@ -59,6 +59,25 @@ async def test_a_schedule_shows_its_experiment_its_skips_and_a_run_on_request(
 
 
 @pytest.mark.servers
+async def test_the_next_run_is_the_first_after_the_freezes(peer: PeerProcess, browser: Browser) -> None:
+    def new_year_ms(year: int) -> int:
+        return int(1000 * datetime(year, 1, 1, tzinfo=UTC).timestamp())
+
+    async def sees_next_run(text: str) -> None:
+        await browser.until(f"document.querySelector('[data-head=Next]')?.innerHTML.includes('{text}')")
+
+    peer.post("/api/v1/freezes", {"id": "second", "fromMs": new_year_ms(2090), "toMs": new_year_ms(2097)})
+    peer.post("/api/v1/freezes", {"id": "first", "fromMs": 0, "toMs": new_year_ms(2091)})
+    peer.post("/api/v1/schedules", {"document": experiment("daily", schedule="0 0 * * *")}, timeout=30)
+    await go_to(browser, "schedules")
+    await sees_next_run("2097-01-01T00:00")
+    peer.post("/api/v1/freezes", {"id": "second", "fromMs": 0, "toMs": 2**63 - 1})
+    await browser.until("!document.querySelector('[data-head=Next] time')")
+    assert peer.get("/api/v1/schedules/daily")["upcomingMs"] == []
+    for path in ("schedules/daily", "freezes/first", "freezes/second"):
+        peer.delete(f"/api/v1/{path}")
+
+
 async def test_the_audit_says_what_was_done_to_what(peer: PeerProcess, browser: Browser, tmp_path: Path) -> None:
     await go_to(browser, "nodes")
     await browser.click("Drain")

@@ -52,7 +52,7 @@ async def test_an_experiment_is_watched_live(
     await browser.value("document.querySelector('a.running').click()")
     await browser.sees("Does the shop survive?")
     await browser.until("document.querySelectorAll('.bar.run').length >= 3")
-    await browser.until("parseFloat(document.querySelector('.key.errors b')?.innerText) > 0")
+    await browser.until("parseFloat(document.querySelector('.key.count-failed b')?.innerText) > 0")
     await browser.until("document.querySelectorAll('.chart canvas').length === 2")
     view = await asyncio.to_thread(cluster.wait_task, task, 90)
     await browser.until(f"document.querySelector('.verdict .state')?.innerText === {view['verdict']!r}")
@@ -87,7 +87,7 @@ async def test_a_broken_service_is_shown_in_red_and_in_words(
     sign = "getComputedStyle(document.querySelector('.verdict .state'), '::before').content"
     assert "✕" in await browser.value(sign), "red is not for every eye"
     await browser.until("document.title === 'failed: test-parallel · raftchaos'")
-    await browser.until("/[1-9]\\d* % of .* requests failed/.test(document.querySelector('.verdict').innerText)")
+    await browser.until("/requests, [1-9][\\d,]* failed/.test(document.querySelector('.verdict').innerText)")
     await browser.until("document.querySelector('.bar.broke')")
     await browser.value("location.hash = '#/'")
     await browser.until("document.querySelector('a.running .state.bad')")

@@ -31,7 +31,7 @@ async def test_a_connection_is_drawn_and_listed_until_it_is_closed(
         await browser.until(f"Boolean({port_cell})", WATCH_TIMEOUT_SECONDS)
     await browser.sees("Watched TCP for 5 s")
     client = await browser.value(f"{port_cell}.parentElement.firstElementChild.innerText")
-    callers = "[...document.querySelectorAll('.service-graph g:has(path) title')].map((title) => title.textContent)"
+    callers = "[...document.querySelectorAll('.service-graph g:has(path) > title')].map((title) => title.textContent)"
     assert client in await browser.value(callers)
 
     await browser.value((packages / "node_modules" / "axe-core" / "axe.min.js").read_text() + ";1")
@@ -61,7 +61,7 @@ async def test_a_failing_cell_is_listed_and_colors_its_call(
         await asyncio.to_thread(cluster.wait_task, cluster.submit(document), 120)
         await browser.open(link(cluster))
         await browser.click("Services")
-        await browser.sees("1 of 1 failing", WATCH_TIMEOUT_SECONDS)
+        await browser.sees("1 of 1 failed", WATCH_TIMEOUT_SECONDS)
     (result,) = await table_rows(browser, "Latest results of the experiments")
     assert result["Latest result"].startswith("failed")
     assert await browser.value("document.querySelectorAll('.service-graph path.bad').length") == 1

@@ -13,6 +13,7 @@ from tests.support.console import (
     choose,
     go_to,
     save_suite,
+    sees_error_at,
     suite_document,
     toggle,
     type_into,
@@ -63,9 +64,8 @@ async def write_yaml(browser: Browser, text: str) -> None:
     await browser.write(text)
 
 
-async def sees_error_at(browser: Browser, field: str, words: str) -> None:
-    description = f"document.querySelector('[name={field}][aria-invalid=true]')?.getAttribute('aria-describedby')"
-    await browser.until(f"document.getElementById({description})?.innerText.includes({json.dumps(words)})")
+async def sees_refusal_at(browser: Browser, field: str, words: str) -> None:
+    await sees_error_at(browser, field, words)
     assert await browser.value("document.querySelector('.summary .primary').ariaDisabled") == "true"
     assert "raftchaos validate" not in await browser.value("document.body.innerText")
 
@@ -114,15 +114,15 @@ async def test_an_edit_changes_only_its_fields_and_keeps_a_suspension(editing: P
 
 async def test_errors_stand_at_their_fields(editing: PeerProcess, browser: Browser) -> None:
     await type_into(browser, "window", "1")
-    await sees_error_at(browser, "window", "has no room for")
+    await sees_refusal_at(browser, "window", "has no room for")
     await type_into(browser, "window", "1,5")
-    await sees_error_at(browser, "window", "Enter a number of minutes")
+    await sees_refusal_at(browser, "window", "Enter a number of minutes")
     await type_into(browser, "cron", "every monday")
-    await sees_error_at(browser, "cron", "a valid schedule")
+    await sees_refusal_at(browser, "cron", "a valid schedule")
 
     document = suite_document({**SPEC, "schedule": {"cron": "@daily", "timeZone": "New York"}})
     await write_yaml(browser, json.dumps(document))
-    await sees_error_at(browser, "timeZone", "such as Europe/Berlin")
+    await sees_refusal_at(browser, "timeZone", "such as Europe/Berlin")
     await write_yaml(browser, json.dumps({**suite_document(SPEC), "metadata": {"name": "other"}}))
     await browser.sees("The name must stay weekly")
     for spec in (5, {"services": ["shop"], "skip": [None, "x"], "never": {"a": 1}, "schedule": [], "allow": 1}):
@@ -136,9 +136,9 @@ async def test_errors_stand_at_their_fields(editing: PeerProcess, browser: Brows
     await type_into(browser, "seconds", "1")
     await browser.press("Enter")
     await type_into(browser, "name", "My Shop")
-    await sees_error_at(browser, "name", "My Shop")
+    await sees_refusal_at(browser, "name", "My Shop")
     await type_into(browser, "name", "weekly")
-    await sees_error_at(browser, "name", "already a suite named weekly")
+    await sees_refusal_at(browser, "name", "already a suite named weekly")
     browser.forget_failed_requests()
 
 

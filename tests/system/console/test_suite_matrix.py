@@ -2,12 +2,15 @@
 
 import asyncio
 import json
+from contextlib import closing
+from pathlib import Path
 from typing import Any
 
 import msgspec
 import pytest
 
 from raftchaos.client.messages.suites import SuiteRunRow
+from raftchaos.common.subprocesses.ports import free_port
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import (
     CellFigures,
@@ -27,6 +30,7 @@ from tests.support.console import (
     choose,
     finished_suite_run,
     go_to,
+    opened_run,
     save_suite,
     suite_document,
     table_rows,
@@ -34,7 +38,8 @@ from tests.support.console import (
     type_into,
 )
 from tests.support.processes.browser_driver import Browser
-from tests.support.processes.cluster_driver import Cluster, PeerProcess, wait_until
+from tests.support.processes.cluster_driver import Cluster, PeerProcess, orchestration, outage, wait_until
+from tests.support.processes.http_traffic import Upstream
 
 pytestmark = [pytest.mark.release, pytest.mark.loopback_only, pytest.mark.timeout(400)]
 
@@ -54,6 +59,14 @@ async def save_and_run(peer: PeerProcess, spec: dict[str, Any]) -> Any:
     peer.post("/api/v1/suites", {"document": suite_document(spec)}, 60)
     peer.post("/api/v1/suites/weekly/start", {"id": "first"}, 60)
     return await finished_suite_run(peer, "first")
+
+
+async def replace_response(browser: Browser, path_end: str, response: dict[str, Any]) -> None:
+    """Give the page a response that a cluster would take too long to arrive at."""
+    await browser.value(
+        "{ const fetchFromPeer = fetch; window.fetch = async (url, options) =>"
+        f" url.endsWith('{path_end}') ? Response.json({json.dumps(response)}) : fetchFromPeer(url, options); }}"
+    )
 
 
 def aged_results() -> dict[str, Any]:
@@ -94,13 +107,9 @@ async def test_old_and_weaker_results_stand_out(
     run = await save_and_run(lone_peer, SMALL_SPEC)
     await browser.open(link(cluster))
     await browser.sees("Peers that can fail")
-    response = json.dumps({"matrix": {**run, **aged_results()}})
-    await browser.value(
-        "{ const fetchFromPeer = fetch; window.fetch = async (url, options) =>"
-        f" url.endsWith('/weekly/matrix') ? Response.json({response}) : fetchFromPeer(url, options); }}"
-    )
+    await replace_response(browser, "/weekly/matrix", {"matrix": {**run, **aged_results()}})
     await go_to(browser, "services/suites/weekly")
-    await browser.sees("100\N{NO-BREAK SPACE}% of the applicable cells passed")
+    await browser.sees("Weaker than before")
     figures = "[...document.querySelectorAll('%s dl > div')].map((figure) => figure.textContent)"
     assert await browser.value(figures % ".verdict.doubt .counts >") == ["Passed2", "Weaker than before1"]
     assert await browser.value(figures % ".apart") == ["Not run1", "Outdated1"]
@@ -109,6 +118,69 @@ async def test_old_and_weaker_results_stand_out(
     assert await browser.value("document.querySelector('.cells .doubt').innerText") == "recovered, weaker"
     assert [change["Change"] for change in await table_rows(browser, "Changes")] == ["weaker"]
     await check_fit(browser)
+
+
+async def test_the_map_keeps_a_partly_tested_link_that_no_node_sees(
+    cluster: Cluster, lone_peer: PeerProcess, browser: Browser, link: ConsoleLinkFactory
+) -> None:
+    upstream = Upstream()
+    address = f"127.0.0.1:{free_port()}"
+    lone_peer.post("/api/v1/proxies", {"name": "web", "listen": address, "upstream": f"127.0.0.1:{upstream.port}"}, 60)
+    probe = {"name": "page", "type": "http", "parameters": {"url": f"http://{address}/"}, "during": ["before", "after"]}
+
+    def cell(fault: FaultKind) -> dict[str, Any]:
+        document = orchestration("parallel", [outage("down", 3)], steadyState=[{**probe, "timeoutSeconds": 10}])
+        annotations = CellPosition("basket", "prices", fault).to_annotations()
+        return {**document, "metadata": {"name": str(fault), "annotations": annotations}}
+
+    async def sees_link(tone: str, words: str) -> None:
+        await browser.until(f"document.querySelector('.service-graph path.{tone}')?.textContent.endsWith('{words}')")
+
+    with closing(upstream):
+        await save_and_run(lone_peer, {"experiments": [cell(FaultKind.ERRORS)]})
+    await browser.open(link(cluster))
+    await go_to(browser, "services")
+    await sees_link("good", "basket → prices: 1 of 1 passed")
+    document = suite_document({"experiments": [cell(FaultKind.ERRORS), cell(FaultKind.DOWN)]})
+    lone_peer.post("/api/v1/suites", {"document": document, "mayReplace": True}, 60)
+    await sees_link("doubt", "basket → prices: partly tested")
+    (row,) = (row for row in await table_rows(browser, "Calls between services") if row["Service"] == "basket")
+    assert (row["On"], row["Tests"]) == ("not seen now", "partly tested")
+    await check_fit(browser)
+    await browser.click("weekly")
+    await browser.sees("No weakness was found, but 1 of 2 tests has no result.")
+    await sees_link("doubt", "basket → prices: partly tested")
+
+
+async def test_a_repetition_is_not_shown_as_a_finished_run(
+    cluster: Cluster, lone_peer: PeerProcess, browser: Browser, link: ConsoleLinkFactory
+) -> None:
+    run = await save_and_run(lone_peer, SMALL_SPEC)
+    progress = {"done": 5, "total": 5, "remainingSeconds": 120, "task": "t", "experiment": "e", "isRepetition": True}
+    await browser.open(link(cluster))
+    await browser.sees("Peers that can fail")
+    await replace_response(browser, "/first", {**run, "status": "running", "exitCode": None, "progress": progress})
+    await go_to(browser, "services/runs/first")
+    await browser.sees("Repeating an experiment")
+    assert "5 of 5" not in await browser.value("document.body.innerText")
+
+
+async def test_the_name_of_a_suite_may_have_a_namespace(
+    cluster: Cluster, lone_peer: PeerProcess, browser: Browser, link: ConsoleLinkFactory, tmp_path: Path
+) -> None:
+    document = {**suite_document(SMALL_SPEC), "metadata": {"name": "weekly", "namespace": "shop"}}
+    lone_peer.post("/api/v1/suites", {"document": document, "impersonation": {"user": "alice"}}, 60)
+    await browser.open(link(cluster))
+    await go_to(browser, "services")
+    await browser.click("shop/weekly")
+    await browser.sees("its ChaosSuite in Kubernetes")
+    assert "Edit" not in await browser.value("document.querySelector('.title').innerText")
+    await browser.click("Start…")
+    await browser.click("Start it")
+    await finished_suite_run(lone_peer, await opened_run(browser))
+    await browser.click("Open the suite")
+    await browser.sees("Saved by")
+    assert (await browser.download("Download the report", tmp_path / "downloads")).name == "shop-weekly.html"
 
 
 async def test_fifty_services_with_two_thousand_cells(
@@ -135,7 +207,7 @@ async def test_fifty_services_with_two_thousand_cells(
         ("service-49", "store-3")
     ]
     await choose(browser, "cells", "Failed")
-    await browser.sees("No cell matches")
+    await browser.sees("No test matches")
 
     await browser.click("Edit")
     await browser.sees(f"{len(run['cells']):,} experiments will give faults")

@@ -1,6 +1,7 @@
 """The page of a suite run in a real browser, as a viewer sees it."""
 
 import asyncio
+import re
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ from tests.support.console import (
     check_layout,
     finished_suite_run,
     go_to,
+    opened_run,
     save_suite,
     table_rows,
     toggle,
@@ -86,12 +88,22 @@ async def test_a_viewer_follows_a_run_and_keeps_its_report(
         assert "Stop" not in await browser.value("document.querySelector('.title').innerText")
         run = await finished_suite_run(peer, "second")
 
-    await browser.sees("of the applicable cells passed")
+    await browser.sees(run["summary"]["headline"])
     assert await browser.value("document.querySelector('.verdict.bad .state').innerText") == "failed"
     summary = run["summary"]
     rows = {row["Service"]: row for row in await table_rows(browser, "Cells")}
     assert [rows["basket"]["errors"], rows[HOSTILE]["long outage"]] == [cell["label"] for cell in summary["cells"]]
-    await browser.until("document.querySelector('.failures')?.innerText.includes('basket → prices, errors')")
+    (weakness,) = summary["weaknesses"]
+    card = await browser.value("document.querySelector('.weaknesses').innerText")
+    for text in (weakness["title"], weakness["impact"], weakness["fix"], "basket → prices, errors"):
+        assert text.replace("`", "") in card
+    arrows = await browser.value(
+        "[...document.querySelectorAll('.service-graph path')].map((path) => path.classList[0])"
+    )
+    assert arrows == ["bad", "good"]
+    (change,) = await table_rows(browser, "Changes")
+    assert change["Change"] == "newly failed"
+    assert not re.search("UTC|`", await browser.value("document.querySelector('main').innerText"))
     assert len(await table_rows(browser, "Trend")) == len(summary["trend"]) == 2
     differences = await table_rows(browser, "Untested and gone")
     assert len(differences) == len(run["untested"]) + len(run["gone"])
@@ -102,7 +114,7 @@ async def test_a_viewer_follows_a_run_and_keeps_its_report(
 
     await browser.click("Open the suite")
     await browser.sees("Saved by")
-    await browser.until("document.querySelector('.failures')")
+    await browser.until("document.querySelector('.weaknesses')")
     await check_page(browser, packages)
     await go_to(browser, "services/new")
     await browser.sees("requires the role operator")
@@ -148,10 +160,41 @@ async def test_a_failed_cell_is_accepted_and_skipped(
 
     await go_to(browser, "services/runs/first")
     await browser.click("Skip…")
-    await browser.click("Skip the cell")
-    await browser.sees("The suite skips this cell")
+    await browser.click("Skip the test")
+    await browser.sees("The suite skips this test")
     assert saved_spec() == {**original, "skip": [cell]}
     assert not await browser.value("window.hacked")
+
+
+async def test_a_halted_run_is_continued(
+    cluster: Cluster, shop: Shop, browser: Browser, link: ConsoleLinkFactory
+) -> None:
+    await asyncio.to_thread(shop.start, 1)
+    peer = cluster["node-1"]
+    document = suite(shop, is_weak=False)
+    del document["spec"]["known"]
+    document["spec"]["experiments"][1]["spec"]["steps"][0]["durationSeconds"] = 20
+    await browser.open(link(cluster))
+    peer.post("/api/v1/suites", {"document": document}, 60)
+    peer.post("/api/v1/suites/weekly/start", {"id": "first"}, 60)
+    await go_to(browser, "services/runs/first")
+    await browser.sees("Now: outage", 180)
+    await browser.click("Halt all")
+    first = await finished_suite_run(peer, "first")
+    await browser.sees("An admin has to end the halt first")
+    assert await browser.value("document.querySelector('.verdict .state').innerText") == "halted"
+    await browser.click("Resume…")
+    await browser.click("Resume")
+    await browser.click("Continue the run…")
+    await browser.click("Continue it")
+    second = await finished_suite_run(peer, await opened_run(browser, other_than="first"))
+    assert (second["resumedRun"], second["keptCount"], second["counts"]["passed"]) == ("first", 1, 2)
+    assert second["cells"][0]["task"] == first["cells"][0]["task"]
+    assert not second.get("isResumable")
+    await go_to(browser, "services/runs/first")
+    await browser.sees("A halt has ended it")
+    await browser.sees("Open the suite")
+    assert not await browser.value("document.querySelectorAll('.continuation').length")
 
 
 async def test_the_overview_shows_a_service_that_was_left_broken(

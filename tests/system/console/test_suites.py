@@ -10,6 +10,7 @@ from tests.support.console import (
     choose,
     finished_suite_run,
     go_to,
+    opened_run,
     save_suite,
     suite_document,
     table_rows,
@@ -37,11 +38,6 @@ def system(cluster: Cluster, tmp_path: Path) -> Iterator[PeerProcess]:
     cluster.wait_ready()
     with service_chain(tmp_path, SERVICES) as ports, steady_requests(ports[0]):
         yield cluster["node-1"]
-
-
-async def opened_run(browser: Browser) -> str:
-    await browser.until("location.hash.startsWith('#/services/runs/')")
-    return str(await browser.value("location.hash.split('/').at(-1)"))
 
 
 async def test_a_suite_holds_only_what_was_accepted(
@@ -147,3 +143,28 @@ async def test_one_call_is_tested_from_the_map(
     assert calls == {("storefront", "orders")}
     assert run["untested"] == []
     assert system.get("/api/v1/suites")["suites"] == []
+
+    await browser.click("Continue the run…")
+    await browser.click("Continue it")
+    second_id = await opened_run(browser, other_than=run_id)
+    await browser.sees("Now: ")
+    await browser.click("Stop")
+    second_run = await finished_suite_run(system, second_id)
+    assert [cell["experiment"] for cell in second_run["cells"]] == [cell["experiment"] for cell in run["cells"]]
+    assert "The system has changed" not in await browser.value("document.body.innerText")
+
+
+async def test_a_test_is_offered_only_for_a_call_that_can_have_one(
+    cluster: Cluster, system: PeerProcess, browser: Browser, link: ConsoleLinkFactory, tmp_path: Path
+) -> None:
+    system.post("/api/v1/suites", {"document": suite_document({"services": {"orders": {"dependencies": "stock"}}})}, 60)
+    with service_chain(tmp_path, ["curl", "search"]):
+        await browser.open(link(cluster))
+        await go_to(browser, "services")
+        await browser.sees("In the suite weekly")
+    actions = {row["Service"]: row["Actions"] for row in await table_rows(browser, "Calls between services")}
+    assert [actions[name] for name in ("storefront", "orders", "curl")] == [
+        "Test this call",
+        "In the suite weekly",
+        "–",
+    ]

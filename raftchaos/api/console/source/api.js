@@ -70,7 +70,7 @@ export function downloadText(text, fileName, type) {
  * the Authorization header.
  */
 export async function downloadPage(path, name) {
-  downloadText(await request(path, { asText: true }), `${name}.html`, "text/html");
+  downloadText(await request(path, { asText: true }), `${name.replaceAll("/", "-")}.html`, "text/html");
 }
 
 /** A template tag that URL-encodes each interpolated value, so that an untrusted name cannot alter the path. */
@@ -83,6 +83,8 @@ export const newId = (prefix) =>
 
 // The maximum length of a task's ID leaves this much for the name in it.
 const MAX_ID_PREFIX_LENGTH = 60;
+// The suite of a Kubernetes resource is named NAMESPACE/NAME, but an ID has no slash.
+const idPrefix = (name) => name.replaceAll("/", "-").slice(0, MAX_ID_PREFIX_LENGTH);
 
 /**
  * Return a function `(path, name, body)` that posts a request which creates something, with an ID made from `name`.
@@ -92,7 +94,7 @@ export function usePostOnce() {
   const unansweredIds = useRef(new Map()).current;
   return async (path, name, body = {}) => {
     const key = JSON.stringify([path, body]);
-    if (!unansweredIds.has(key)) unansweredIds.set(key, newId(name.slice(0, MAX_ID_PREFIX_LENGTH)));
+    if (!unansweredIds.has(key)) unansweredIds.set(key, newId(idPrefix(name)));
     try {
       const response = await post(path, { ...body, id: unansweredIds.get(key) });
       unansweredIds.delete(key);

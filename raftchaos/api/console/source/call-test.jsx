@@ -2,6 +2,7 @@
 import { useState } from "preact/hooks";
 import { usePostOnce } from "./api.js";
 import { ActionButton, Card, Loading, PageTitle, ProblemAlert } from "./components.jsx";
+import { keepUnsavedSuite } from "./continuation.jsx";
 import { ONE_INSTANCE, describePart } from "./matrix.jsx";
 import { suiteRunAddress } from "./route.js";
 import { useHasRole } from "./session.js";
@@ -59,6 +60,7 @@ export function CallTest({ call }) {
   const watch = async (seconds) => setProposal(await postAndWatch("/discovery/suite", { seconds }));
   const run = async () => {
     const { id } = await postOnce("/suite-runs", document.metadata.name, { document });
+    keepUnsavedSuite(document);
     location.hash = suiteRunAddress(id);
   };
   const isInScope = ({ service, dependency }) =>

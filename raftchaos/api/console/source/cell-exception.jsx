@@ -12,25 +12,25 @@ import { postAndWatch } from "./suite-plan.jsx";
 const EXCEPTIONS = {
   accepted: {
     offer: "Accept…",
-    question: "Why is this failure acceptable? The cell keeps running.",
+    question: "Why is this failure acceptable? The test keeps running.",
     action: "Accept the failure",
     result: "The suite accepts this failure.",
   },
   skip: {
     offer: "Skip…",
-    question: "Why should this cell no longer run? You can leave this empty.",
-    action: "Skip the cell",
-    result: "The suite skips this cell.",
+    question: "Why should this test no longer run? You can leave this empty.",
+    action: "Skip the test",
+    result: "The suite skips this test.",
   },
 };
 
-/** The controls for one of a run's `failures`. `suite` is the name of the saved suite. */
-export function CellException({ suite, failure }) {
+/** The controls for a cell that has failed. `suite` is the name of the saved suite. */
+export function CellException({ suite, position, isAccepted }) {
   const path = encodePath`/suites/${suite}/document`;
   const { data: saved } = useQuery(path, { seconds: 30, events: false });
   // This is the field for which the user is asked for a reason.
   const [field, setField] = useState(null);
-  const selector = selectorOf(failure.position);
+  const selector = selectorOf(position);
   const isForCell = (rule) => ["service", "dependency", "event"].every((key) => rule[key] === selector[key]);
   const existing = saved && ["skip", "accepted"].find((name) => rulesOf(saved.document, name).some(isForCell));
   const save = async (reason) => {
@@ -49,7 +49,7 @@ export function CellException({ suite, failure }) {
     );
   return (
     <div class="actions">
-      {(failure.isAccepted ? ["skip"] : ["accepted", "skip"]).map((name) => (
+      {(isAccepted ? ["skip"] : ["accepted", "skip"]).map((name) => (
         <button key={name} type="button" onClick={() => setField(name)}>
           {EXCEPTIONS[name].offer}
         </button>

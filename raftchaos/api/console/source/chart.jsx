@@ -30,6 +30,7 @@ function isolatedIndexes(plot, seriesIndex) {
  *
  * - `lines` are `[name, kind, values]`, with a value or null for each of `times`. The CSS variable `--kind` is the
  *   color.
+ * - With `isStacked`, the lines are counts, which are drawn as bars on top of each other.
  * - `shadedSpans` are `[from, to]` periods with a shaded background.
  * - `markerTime`, if given, is marked with a dashed vertical line.
  * - `bands` are `[upper, lower]` indexes into `lines`. The area between the two lines is filled.
@@ -48,6 +49,7 @@ export function Chart({
   cursorIndex,
   onCursorMove,
   bands = [],
+  isStacked = false,
   fitToValues = false,
   unit,
   height: plotHeight = DEFAULT_HEIGHT_PX,
@@ -57,7 +59,7 @@ export function Chart({
   const plotRef = useRef(null);
   // The plot outlives a render, so its callbacks read the current props through this ref.
   const latestProps = useRef({});
-  latestProps.current = { from, to, shadedSpans, markerTime, times, lines };
+  latestProps.current = { from, to, shadedSpans, markerTime, times, lines, isStacked };
   useEffect(() => {
     // Preact clears the ref before the last resize is reported.
     const container = containerRef.current;
@@ -114,7 +116,15 @@ export const Legend = ({ entries, hasFaults }) => (
 /** Return whether a time is so close to an edge of the plot that its label would be cut off. */
 const isNearEdge = (plot, time, margin) =>
   Math.min(plot.valToPos(time, "x"), plot.width - VALUE_AXIS_PX - plot.valToPos(time, "x")) < margin;
-const plotData = ({ times, lines }) => [times, ...lines.map(([, , values]) => values)];
+
+/** Return the data of a plot. A stack is drawn from its top, and each lower part covers a piece of the one before. */
+function plotData({ times, lines, isStacked }) {
+  const series = lines.map(([, , values]) => values);
+  if (!isStacked) return [times, ...series];
+  const heightOf = (level, index) => series.slice(0, level + 1).reduce((sum, values) => sum + values[index], 0);
+  const tops = series.map((values, level) => values.map((value, index) => (value ? heightOf(level, index) : null)));
+  return [times, ...tops.toReversed()];
+}
 
 function plotOptions(container, latestProps, { showTimeAxis, height, bands, fitToValues, unit, onCursorMove }) {
   const style = getComputedStyle(container);
@@ -146,28 +156,33 @@ function plotOptions(container, latestProps, { showTimeAxis, height, bands, fitT
       plot.ctx.fillRect(Math.round(left), top, 2 * pixel, 6 * pixel);
     plot.ctx.restore();
   };
+  const { lines, isStacked } = latestProps.current;
+  const lineSeries = ([name, kind]) => ({
+    label: name,
+    stroke: colour(kind),
+    width: 1.5,
+    // Only values without a neighbor get a dot, since no line shows them. A slow probe yields such values.
+    points: { show: false, filter: isolatedIndexes, size: 4, fill: colour(kind) },
+  });
+  const barSeries = ([name, kind]) => ({
+    label: name,
+    fill: colour(kind),
+    width: 0,
+    points: { show: false },
+    paths: uPlot.paths.bars({ size: [1, Infinity] }),
+  });
   return {
     width: container.clientWidth,
     height,
     padding: [8, 0, showTimeAxis ? 0 : 4, 0],
     legend: { show: false },
-    cursor: { y: false, drag: { x: false, y: false }, points: { size: 6 } },
+    cursor: { y: false, drag: { x: false, y: false }, points: isStacked ? { show: false } : { size: 6 } },
     scales: {
       x: { range: () => [latestProps.current.from, latestProps.current.to] },
       y: fitToValues ? {} : { range: (plot, min, max) => [0, Math.max(max, 1) * 1.08] },
     },
     bands: bands.map((pair) => ({ series: pair.map((position) => position + 1), fill: colour("band") })),
-    series: [
-      {},
-      ...latestProps.current.lines.map(([name, kind]) => ({
-        label: name,
-        stroke: colour(kind),
-        width: 1.5,
-        // Only values without a neighbor get a dot, since no line shows them. A slow probe yields such values.
-        points: { show: false, filter: isolatedIndexes, size: 4, fill: colour(kind) },
-        fill: kind === "errors" ? colour("errors-fill") : undefined,
-      })),
-    ],
+    series: [{}, ...(isStacked ? lines.toReversed().map(barSeries) : lines.map(lineSeries))],
     axes: [
       {
         ...axisStyle,

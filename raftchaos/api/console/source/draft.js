@@ -1,4 +1,5 @@
-// Stores the experiment that the user is writing. The draft survives a reload and lasts until the tab is closed.
+// Stores what the user is writing, above all an experiment. A draft survives a reload and lasts until the tab is closed.
+import { useRef, useState } from "preact/hooks";
 import { newId } from "./api.js";
 
 const STORAGE_KEY = "raftchaos-draft";
@@ -34,3 +35,16 @@ export function draftToExtend({ hasPage }) {
   return hasPage ? draftNamed(newId("draft"), "") : newDraft();
 }
 export const saveDraft = (text) => sessionStorage.setItem(STORAGE_KEY, text);
+
+/** Return the draft of a form, or null, and a function that applies a change to it. A result of null discards it. */
+export function useStoredDraft(storageKey) {
+  const [draft, setDraft] = useState(() => JSON.parse(sessionStorage.getItem(storageKey)));
+  const latest = useRef(draft);
+  const changeDraft = (change) => {
+    latest.current = change(latest.current);
+    if (latest.current) sessionStorage.setItem(storageKey, JSON.stringify(latest.current));
+    else sessionStorage.removeItem(storageKey);
+    setDraft(latest.current);
+  };
+  return [draft, changeDraft];
+}

@@ -1,8 +1,9 @@
 // The fault catalog, and the page of one fault with a form that adds it to the draft experiment.
 import { useEffect, useRef, useState } from "preact/hooks";
-import { draftToExtend, saveDraft } from "./draft.js";
+import { draftToExtend, saveDraft, useStoredDraft } from "./draft.js";
 import { Fields, NumberInput } from "./form.jsx";
 import { useQuery } from "./live.js";
+import { useSearch } from "./route.js";
 import { ApiMessage, Card, Loading, PageTitle, ProblemAlert, TextWithCode } from "./components.jsx";
 
 // These are pairs of `[title, predicate]`. A fault belongs to the first group that it matches.
@@ -21,7 +22,7 @@ const searchableText = ({ type, symptom, summary }) =>
 /** The searchable catalog of all faults. */
 export function Faults() {
   const { data, problem } = useQuery("/faults", { seconds: Infinity, events: false });
-  const [searchText, setSearchText] = useState("");
+  const [searchText, setSearchText] = useSearch();
   const words = searchText.toLowerCase().split(/\s+/);
   const matchingFaults =
     data?.faults.filter((fault) => words.every((word) => searchableText(fault).includes(word))) ?? [];
@@ -90,11 +91,13 @@ export function Fault({ name }) {
   );
 }
 
+const NEW_STEP = { seconds: 30, parameters: {}, pageUrl: "" };
+
 function StepForm({ fault }) {
   const { data: cluster } = useQuery("/nodes", { seconds: 60, events: false });
-  const [seconds, setSeconds] = useState(30);
-  const [parameters, setParameters] = useState({});
-  const [pageUrl, setPageUrl] = useState("");
+  const [draft, changeDraft] = useStoredDraft(`raftchaos-step-draft/${fault.type}`);
+  const { seconds, parameters, pageUrl } = draft ?? NEW_STEP;
+  const setField = (name) => (value) => changeDraft((latest) => ({ ...(latest ?? NEW_STEP), [name]: value }));
   // The form stays for a moment after its step is added, and a double click would add another.
   const isAdded = useRef(false);
   const [editorModule, setEditorModule] = useState(null);
@@ -114,6 +117,7 @@ function StepForm({ fault }) {
       const url = pageUrl.trim();
       saveDraft(editorModule.appendStep(draftToExtend({ hasPage: Boolean(url) }), step, url));
       isAdded.current = true;
+      changeDraft(() => null);
       location.hash = "#/new";
     } catch (error) {
       setProblem(error);
@@ -135,7 +139,7 @@ function StepForm({ fault }) {
             type="url"
             placeholder="http://shop.example/cart"
             value={pageUrl}
-            onInput={(event) => setPageUrl(event.target.value)}
+            onInput={(event) => setField("pageUrl")(event.target.value)}
             aria-describedby="page-about"
           />
           <span class="about" id="page-about">
@@ -150,7 +154,7 @@ function StepForm({ fault }) {
             limits={{ minimum: 0.1 }}
             required
             value={seconds}
-            onChange={setSeconds}
+            onChange={setField("seconds")}
             aria-describedby="seconds-about"
           />
           <span class="about" id="seconds-about">
@@ -160,7 +164,7 @@ function StepForm({ fault }) {
         <Fields
           schema={fault.parameters}
           value={parameters}
-          onChange={setParameters}
+          onChange={setField("parameters")}
           suggestions={{ proxy: proxies }}
         />
       </Card>

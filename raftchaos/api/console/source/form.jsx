@@ -154,13 +154,30 @@ function TextInput({ value, onInput, ...attributes }) {
  * It is a text input, because one of the type "number" ignores some keys, and so turns 0,5 into 5.
  */
 export function NumberInput({ limits, value, onChange, ...attributes }) {
+  const [problem, setProblem] = useState("");
   const handleInput = ({ target }) => {
     const text = target.value.trim();
-    const problem = text && numberProblem(text, limits);
-    target.setCustomValidity(problem);
-    onChange(text && !problem ? Number(text) : undefined);
+    const newProblem = text && numberProblem(text, limits);
+    target.setCustomValidity(newProblem);
+    setProblem(newProblem);
+    onChange(text && !newProblem ? Number(text) : undefined);
   };
-  return <TextInput {...attributes} inputMode="decimal" value={String(value ?? "")} onInput={handleInput} />;
+  return (
+    <>
+      <TextInput
+        {...attributes}
+        aria-invalid={Boolean(problem)}
+        inputMode="decimal"
+        value={String(value ?? "")}
+        onInput={handleInput}
+      />
+      {problem && (
+        <span class="error" role="alert">
+          {problem}
+        </span>
+      )}
+    </>
+  );
 }
 
 /** Return what is wrong with the text of a number, or "". */

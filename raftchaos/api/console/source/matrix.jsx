@@ -50,19 +50,24 @@ function stateOf(cell) {
   return cell.latest?.task === cell.task && cell.conclusive?.task === cell.task ? "passed" : "inconclusive";
 }
 
-/** Return the tone and the text for the worst cells of one call, or null if it has none. */
-export function summarizeCall(cells, service, dependency) {
-  const states = cells
-    .filter(({ position }) => position.service === service && position.dependency === dependency)
-    .map(stateOf);
-  const worst = STATES.find((state) => states.includes(state));
-  if (!worst) return null;
-  const count = states.filter((state) => state === worst).length;
-  return { tone: TONES[worst], text: `${count} of ${states.length} ${worst}` };
+/**
+ * Return the results of the links that only experiments outside any suite have tested. Such a link is at best partly
+ * tested, because nothing says which experiments it needs.
+ */
+export function resultsOutsideSuites(cells, suiteLinks) {
+  const covered = new Set(suiteLinks.map(describePart));
+  const groups = Map.groupBy(cells, ({ position }) => describePart(position));
+  return [...groups]
+    .filter(([name]) => !covered.has(name))
+    .map(([, group]) => {
+      const { service, dependency } = group[0].position;
+      const failed = group.filter((cell) => stateOf(cell) === "failing").length;
+      return { service, dependency, status: failed ? "failed" : "partlyTested", failed, total: group.length };
+    });
 }
 
 /** Name a result so that a pass and a failure never have the same words. */
-function resultLabel({ verdict, outcome }) {
+export function resultLabel({ verdict, outcome }) {
   if (verdict === "failed" && outcome !== "didNotRecover") return "failed";
   return outcome === "degradedAndRecovered" ? "recovered" : camelCaseToWords(outcome);
 }

@@ -1,8 +1,9 @@
 // The proxies page: the responding peer's proxies with their traffic, and the names of the proxies on other nodes.
-import { useRef, useState } from "preact/hooks";
+import { useRef } from "preact/hooks";
 import { encodePath, post, request } from "./api.js";
 import { useQuery } from "./live.js";
-import { ActionButton, ActionForm, Card, Loading, PageTitle, Table } from "./components.jsx";
+import { ActionButton, Card, Loading, PageTitle, Table } from "./components.jsx";
+import { RequestForm } from "./request-form.jsx";
 import { useHasRole } from "./session.js";
 import { formatNames, formatNumber } from "./format.js";
 
@@ -128,38 +129,24 @@ function useRequestRates(data) {
   return rates.current;
 }
 
-const NO_PROXY = { name: "", listen: "127.0.0.1:0", upstream: "", cluster: "" };
+const PROXY_FIELDS = [
+  { name: "name", label: "Name", placeholder: "payments", required: true },
+  { name: "listen", label: "Clients use", initial: "127.0.0.1:0", placeholder: "127.0.0.1:0", required: true },
+  { name: "upstream", label: "Service", placeholder: "127.0.0.1:9001", required: true },
+  { name: "cluster", label: "Ports for its cluster, if any", placeholder: "127.0.0.1:19093-19100" },
+];
+// A conflict is about a name that is taken, and an error of the host about a port.
+const FIELDS_BY_ERROR_CODE = { conflict: "name", "host-environment": "listen" };
 
-function AddProxy({ node }) {
-  const [values, setValues] = useState(NO_PROXY);
-  const addProxy = async () => {
-    await post(encodePath`/proxies?node=${node}`, values);
-    setValues(NO_PROXY);
-  };
-  const renderField = (name, label, example) => (
-    <label>
-      {label}
-      <input
-        name={name}
-        required={name !== "cluster"}
-        placeholder={example}
-        value={values[name]}
-        onInput={(event) => setValues({ ...values, [name]: event.target.value })}
-      />
-    </label>
-  );
-  return (
-    <details>
-      <summary>Add a proxy on {node}</summary>
-      <ActionForm class="inline">
-        {renderField("name", "Name", "payments")}
-        {renderField("listen", "Clients use", "127.0.0.1:0")}
-        {renderField("upstream", "Service", "127.0.0.1:9001")}
-        {renderField("cluster", "Ports for its cluster, if any", "127.0.0.1:19093-19100")}
-        <ActionButton class="primary" type="submit" perform={addProxy}>
-          Add
-        </ActionButton>
-      </ActionForm>
-    </details>
-  );
-}
+const AddProxy = ({ node }) => (
+  <details>
+    <summary>Add a proxy on {node}</summary>
+    <RequestForm
+      fields={PROXY_FIELDS}
+      perform={(values) => post(encodePath`/proxies?node=${node}`, values)}
+      fieldOf={({ code, details }) => details?.field ?? FIELDS_BY_ERROR_CODE[code]}
+    >
+      Add
+    </RequestForm>
+  </details>
+);

@@ -7,7 +7,10 @@ const REPLACE_EVENT = "addressreplace";
 /** Return the segments of the address after "#/". A malformed address leads to the overview. */
 function currentSegments() {
   try {
-    return location.hash.replace(/^#\/?/, "").split("/").map(decodeURIComponent);
+    return location.hash
+      .replace(/^#\/?|\?.*$/g, "")
+      .split("/")
+      .map(decodeURIComponent);
   } catch {
     return [""];
   }
@@ -33,6 +36,16 @@ export function useRoute() {
 export function replaceAddress(address) {
   history.replaceState(null, "", address);
   dispatchEvent(new Event(REPLACE_EVENT));
+}
+
+/** Return the words of the page's search, and a function that sets them. They outlast Back and a reload. */
+export function useSearch() {
+  const [search, setSearch] = useState(() => new URLSearchParams(location.hash.split("?")[1]).get("search") ?? "");
+  const changeSearch = (text) => {
+    history.replaceState(null, "", location.hash.split("?")[0] + (text && encodePath`?search=${text}`));
+    setSearch(text);
+  };
+  return [search, changeSearch];
 }
 
 export const suiteAddress = (name) => encodePath`#/services/suites/${name}`;

@@ -1,13 +1,14 @@
 // The page of a saved suite: its standing matrix, the links that it gives faults to, and its schedule.
 import { downloadPage, encodePath } from "./api.js";
-import { ActionButton, Card, Loading, PageTitle, Table } from "./components.jsx";
-import { formatCount, formatDuration } from "./format.js";
+import { ActionButton, Card, Loading, PageTitle, Table, TextWithCode } from "./components.jsx";
+import { formatDuration } from "./format.js";
 import { PEER } from "./live.js";
 import { Problems } from "./problems.jsx";
 import { suiteRunAddress } from "./route.js";
 import { renderSkips } from "./schedules.jsx";
 import { useHasRole } from "./session.js";
-import { Counts, Results, Trend, describeShare, isWeaker, useCellsQuery } from "./suite-results.jsx";
+import { belongsToResource } from "./suite-document.js";
+import { Counts, Results, Trend, describeProgress, isWeaker, useCellsQuery } from "./suite-results.jsx";
 import { SuiteActions, renderLastRun, renderSchedule } from "./suites.jsx";
 
 export function SavedSuite({ name, status }) {
@@ -58,25 +59,21 @@ export function SavedSuite({ name, status }) {
 function toneOfMatrix(counts, cells) {
   if (counts.failed) return "bad";
   const hasGaps = counts.couldNotTell || counts.notRun || counts.outdated || counts.untested;
-  return hasGaps || cells.some(isWeaker) ? "doubt" : "good";
+  return hasGaps || !counts.passed || cells.some(isWeaker) ? "doubt" : "good";
 }
 
-/** The share and the counts of the latest results, whichever runs gave them. `matrix` is null before the first run. */
+/** The headline and the counts of the latest results, whichever runs gave them. `matrix` is null before the first run. */
 function Standing({ suite, matrix }) {
   const { counts, cells, summary, progress } = matrix ?? { counts: suite.counts, cells: [] };
-  let headline = "No cell has a current result";
-  if (!matrix) headline = "The suite has not run yet";
-  else if (progress) headline = "The suite is running";
-  else if (summary.passedShare !== null) headline = describeShare(summary.passedShare);
+  let headline = "The suite has not run yet";
+  if (matrix) headline = progress ? "The suite is running" : summary.headline;
   return (
     <div class={`verdict ${toneOfMatrix(counts, cells)}`}>
       <p role="status">
-        <strong>{headline}</strong>
-        {progress && (
-          <a href={suiteRunAddress(matrix.id)}>
-            {progress.done} of {formatCount(progress.total, "experiment")} done
-          </a>
-        )}
+        <strong>
+          <TextWithCode text={headline} />
+        </strong>
+        {progress && <a href={suiteRunAddress(matrix.id)}>{describeProgress(progress)}</a>}
       </p>
       <Counts counts={counts} cells={cells} />
     </div>
@@ -89,6 +86,7 @@ function Facts({ suite }) {
     ["Window", suite.windowSeconds ? formatDuration(suite.windowSeconds) : "–"],
     ["Skipped runs", renderSkips(suite.schedule?.firings ?? [])],
     ["Last run", renderLastRun(suite)],
+    ["Edited in", belongsToResource(suite.name) ? "its ChaosSuite in Kubernetes" : "–"],
     ["Saved by", suite.savedBy || "–"],
   ];
   return (

@@ -1,18 +1,8 @@
 // The schedules page: experiments that run automatically, and freezes, during which no experiment may run.
-import { useState } from "preact/hooks";
 import { encodePath, post, request, usePostOnce } from "./api.js";
 import { useQuery } from "./live.js";
-import {
-  ActionButton,
-  ActionForm,
-  ApiMessage,
-  Card,
-  Loading,
-  PageTitle,
-  RelativeTime,
-  StateBadge,
-  Table,
-} from "./components.jsx";
+import { ActionButton, ApiMessage, Card, Loading, PageTitle, RelativeTime, StateBadge, Table } from "./components.jsx";
+import { RequestForm } from "./request-form.jsx";
 import { useHasRole } from "./session.js";
 import { formatDate, formatDuration, formatNames } from "./format.js";
 
@@ -172,42 +162,26 @@ function Freezes() {
   );
 }
 
-const NO_FREEZE = { from: "", to: "", reason: "" };
+const FREEZE_FIELDS = [
+  { name: "from", label: "From", type: "datetime-local", required: true },
+  { name: "to", label: "Until", type: "datetime-local", required: true },
+  { name: "reason", label: "Why" },
+];
 
 function AddFreeze() {
-  const [values, setValues] = useState(NO_FREEZE);
   const postOnce = usePostOnce();
-  const renderField = (name, label, type) => (
-    <label>
-      {label}
-      <input
-        type={type}
-        name={name}
-        required={name !== "reason"}
-        value={values[name]}
-        onInput={(event) => setValues({ ...values, [name]: event.target.value })}
-      />
-    </label>
-  );
-  const addFreeze = async () => {
-    await postOnce("/freezes", "freeze", {
-      fromMs: Date.parse(values.from),
-      toMs: Date.parse(values.to),
-      reason: values.reason,
-    });
-    setValues(NO_FREEZE);
-  };
+  const addFreeze = ({ from, to, reason }) =>
+    postOnce("/freezes", "freeze", { fromMs: Date.parse(from), toMs: Date.parse(to), reason });
   return (
     <details>
       <summary>Add a freeze</summary>
-      <ActionForm class="inline">
-        {renderField("from", "From", "datetime-local")}
-        {renderField("to", "Until", "datetime-local")}
-        {renderField("reason", "Why", "text")}
-        <ActionButton class="primary" type="submit" perform={addFreeze}>
-          Keep it free
-        </ActionButton>
-      </ActionForm>
+      <RequestForm
+        fields={FREEZE_FIELDS}
+        perform={addFreeze}
+        fieldOf={({ details }) => details?.field?.replace(/Ms$/, "")}
+      >
+        Keep it free
+      </RequestForm>
     </details>
   );
 }

@@ -1,6 +1,6 @@
 // The map of services as a layered graph, which fits the width of its card.
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { summarizeCall } from "./matrix.jsx";
+import { describePart } from "./matrix.jsx";
 
 // The sizes of the graph, in pixels. A column is a box and the gap beside it.
 const MAX_COLUMN_WIDTH = 270;
@@ -9,6 +9,26 @@ const GAP_SHARE = 0.25;
 const BOX_HEIGHT = 46;
 const ROW_GAP = 22;
 const CHARACTER_WIDTH = 8.3;
+
+// The tone and the words of each `status` of a link.
+const LINK_STATUSES = {
+  failed: ["bad", "failed"],
+  weaker: ["doubt", "weaker"],
+  accepted: ["calm accepted", "accepted failure"],
+  partlyTested: ["doubt partly", "partly tested"],
+  untested: ["calm untested", "untested"],
+  gone: ["calm untested", "gone"],
+  passed: ["good", "passed"],
+};
+const styleOf = (result) => LINK_STATUSES[result?.status] ?? LINK_STATUSES.untested;
+
+function describeResult(result) {
+  const [, words] = styleOf(result);
+  return ["failed", "passed"].includes(result?.status) ? `${result[result.status]} of ${result.total} ${words}` : words;
+}
+
+/** The result of a link, which is one of the API's `links`. */
+export const LinkBadge = ({ result }) => <span class={`state ${styleOf(result)[0]}`}>{describeResult(result)}</span>;
 
 export const REMARKS = { external: "outside", unidentified: "unknown program", notListening: "nothing listens" };
 export const clientOf = (link) => link.service ?? "(unknown)";
@@ -37,8 +57,9 @@ function useWidth() {
 /** Return a box for each end of the links, with the boxes that it calls. */
 function buildGraph(links) {
   const boxes = new Map();
-  const boxFor = (name, locations) => {
-    if (!boxes.has(name)) boxes.set(name, { name, locations: new Set(), callees: new Set(), column: 0 });
+  const boxFor = (name, locations = []) => {
+    if (!boxes.has(name))
+      boxes.set(name, { name, locations: new Set(), callees: new Set(), results: new Map(), column: 0 });
     for (const location of locations) boxes.get(name).locations.add(location);
     return boxes.get(name);
   };
@@ -48,6 +69,7 @@ function buildGraph(links) {
     const server = boxFor(link.dependency, remark ? [remark] : link.dependencyNodes);
     server.isAddress = Boolean(remark);
     client.callees.add(server);
+    client.results.set(server, link.result);
   }
   return [...boxes.values()];
 }
@@ -99,7 +121,27 @@ function arrowPath(from, to, { boxWidth, columnGap }) {
   return `M${startX},${startY} ${leave} H${to.x - inset} ${enterFrom(laneY)}`;
 }
 
-export function ServiceGraph({ links, cells }) {
+/** The map and its legend. Each of the `links` may have a `result`, and what discovery says about it. */
+export function ServiceGraph({ links }) {
+  const styles = Object.values(LINK_STATUSES).filter((style) => links.some((link) => styleOf(link.result) === style));
+  return (
+    <>
+      <Graph links={links} />
+      <ul class="link-legend" aria-label="What the arrows mean">
+        {styles.map(([tone, words]) => (
+          <li key={words}>
+            <svg width="28" height="8" aria-hidden="true">
+              <path d="M0,4 H28" class={tone} />
+            </svg>{" "}
+            {words}
+          </li>
+        ))}
+      </ul>
+    </>
+  );
+}
+
+function Graph({ links }) {
   const boxes = buildGraph(links);
   const [containerRef, availableWidth] = useWidth();
   const { boxWidth, columnGap } = placeBoxes(boxes, availableWidth);
@@ -110,12 +152,20 @@ export function ServiceGraph({ links, cells }) {
       ref={containerRef}
       class="service-graph"
       role="img"
-      aria-label="A map of the calls in the table below"
+      aria-label="A map of the calls that the table on this page lists"
       tabIndex={0}
     >
       <svg width={width} viewBox={`0 0 ${width} ${height}`}>
-        <marker id="arrowhead" markerWidth="6" markerHeight="6" refX="6" refY="3" orient="auto">
-          <polygon points="0,0 6,3 0,6" />
+        <marker
+          id="arrowhead"
+          markerUnits="userSpaceOnUse"
+          markerWidth="9"
+          markerHeight="9"
+          refX="9"
+          refY="4.5"
+          orient="auto"
+        >
+          <polygon points="0,0 9,4.5 0,9" />
         </marker>
         {boxes.map((box) => (
           <g key={box.name} class={box.isAddress ? "address" : ""}>
@@ -124,12 +174,14 @@ export function ServiceGraph({ links, cells }) {
               <path
                 key={callee.name}
                 d={arrowPath(box, callee, { boxWidth, columnGap })}
-                class={summarizeCall(cells, box.name, callee.name)?.tone}
+                class={styleOf(box.results.get(callee))[0]}
                 marker-end="url(#arrowhead)"
-              />
+              >
+                <title>{`${describePart({ service: box.name, dependency: callee.name })}: ${describeResult(box.results.get(callee))}`}</title>
+              </path>
             ))}
             <rect x={box.x} y={box.y} width={boxWidth} height={BOX_HEIGHT} rx="6" />
-            <text x={box.x + boxWidth / 2} y={box.y + BOX_HEIGHT / 2} dy="-0.2em">
+            <text x={box.x + boxWidth / 2} y={box.y + BOX_HEIGHT / 2} dy={box.locations.size ? "-0.2em" : "0.35em"}>
               {shorten(box.name, boxWidth)}
             </text>
             <text x={box.x + boxWidth / 2} y={box.y + BOX_HEIGHT / 2} dy="1.1em" class="location">

@@ -3,10 +3,11 @@ import { useEffect, useState } from "preact/hooks";
 import { encodePath, request } from "./api.js";
 import { ActionButton, Card, Loading, PageTitle, Table } from "./components.jsx";
 import { PEER, useQuery } from "./live.js";
-import { MatrixResults, summarizeCall } from "./matrix.jsx";
+import { MatrixResults, describePart, resultsOutsideSuites } from "./matrix.jsx";
 import { CallTest } from "./call-test.jsx";
+import { suiteAddress } from "./route.js";
 import { SavedSuite } from "./saved-suite.jsx";
-import { REMARKS, ServiceGraph, clientOf } from "./service-graph.jsx";
+import { LinkBadge, REMARKS, ServiceGraph, clientOf } from "./service-graph.jsx";
 import { useHasRole } from "./session.js";
 import { SuiteEditor } from "./suite-editor.jsx";
 import { SuiteRun } from "./suite-run.jsx";
@@ -22,12 +23,16 @@ const GAPS = {
   unnamedContainers: (details) => `containers are shown by their ID: ${details}`,
 };
 
-const locationOf = (link) => REMARKS[link.dependencyKind] ?? link.dependencyNodes.join(", ");
+const locationOf = (link) => REMARKS[link.dependencyKind] ?? link.dependencyNodes?.join(", ") ?? "–";
 
-function renderTestLink({ service, dependency, proxy }) {
+function renderTestLink({ service, dependency, proxy, isUnseen }, systemPrograms, suites) {
   // The calls that pass a proxy of raftchaos get their faults there.
   if (proxy) return <a href="#/faults">Add a fault to the proxy {proxy}</a>;
-  if (!service) return "–";
+  if (!service || systemPrograms.includes(service)) return "–";
+  // A test of its own would lack the suite's settings, and replace its results.
+  const suite = suites.find(({ services }) => services.includes(service));
+  if (suite) return <a href={suiteAddress(suite.name)}>In the suite {suite.name}</a>;
+  if (isUnseen) return "–";
   return (
     <a
       class="short"
@@ -39,11 +44,25 @@ function renderTestLink({ service, dependency, proxy }) {
   );
 }
 
+/** Return the calls of a map with their results, followed by the tested ones that no node has seen this time. */
+function withResults(seenLinks, results) {
+  const resultsByName = new Map(results.map((result) => [describePart(result), result]));
+  const seenNames = new Set(seenLinks.map(describePart));
+  // A broken service may have stopped calling.
+  const unseen = results.filter((result) => result.dependency && !seenNames.has(describePart(result)));
+  return [
+    ...seenLinks.map((link) => ({ ...link, result: resultsByName.get(describePart(link)) })),
+    ...unseen.map((result) => ({ service: result.service, dependency: result.dependency, result, isUnseen: true })),
+  ];
+}
+
 function ServiceMap({ map, cells, watchButton }) {
-  const renderSummary = (link) => {
-    const summary = summarizeCall(cells, link.service, link.dependency);
-    return summary ? <span class={`state ${summary.tone}`}>{summary.text}</span> : "–";
-  };
+  const { data, problem } = useQuery("/suites");
+  if (!data) return <Loading problem={problem} />;
+  const { suites, links: suiteLinks = [] } = data;
+  const links = withResults(map.links, [...suiteLinks, ...resultsOutsideSuites(cells, suiteLinks)]);
+  const hasFailed = (link) => link.result?.status === "failed";
+  const drawnLinks = links.toSorted((a, b) => hasFailed(b) - hasFailed(a)).slice(0, MAX_DRAWN_LINKS);
   const omissions = [
     ...map.missingNodes.map((node) => `Could not see the node ${node.name}: ${node.reason}.`),
     ...map.nodes.flatMap((node) =>
@@ -53,9 +72,8 @@ function ServiceMap({ map, cells, watchButton }) {
   return (
     <>
       <Card title="Map" aside={watchButton}>
-        {map.links.length > 0 && <ServiceGraph links={map.links.slice(0, MAX_DRAWN_LINKS)} cells={cells} />}
-        {cells.length > 0 && <p>A thick red arrow has a failing experiment, and a green one has passed all.</p>}
-        {map.links.length > MAX_DRAWN_LINKS && <p>The map shows only the first {MAX_DRAWN_LINKS} calls.</p>}
+        {links.length > 0 && <ServiceGraph links={drawnLinks} />}
+        {links.length > MAX_DRAWN_LINKS && <p>The map shows only {MAX_DRAWN_LINKS} of the calls.</p>}
         <p>
           Watched TCP for {map.watchedSeconds} s. To find rarer calls, run <code>raftchaos discover --seconds 60</code>.
         </p>
@@ -66,20 +84,21 @@ function ServiceMap({ map, cells, watchButton }) {
       <Card title="Calls">
         <Table
           label="Calls between services"
-          rows={map.links}
+          rows={links}
+          pageSize={MAX_DRAWN_LINKS}
           rowKey={(link) => `${link.service} ${link.dependency} ${link.dependencyKind} ${link.port}`}
           emptyMessage="No connections were seen."
           columns={[
             ["Service", clientOf],
-            ["On", (link) => link.nodes.join(", ")],
+            ["On", (link) => link.nodes?.join(", ") ?? "not seen now"],
             ["Calls", (link) => link.dependency],
             ["At", locationOf],
-            ["Experiments", renderSummary],
-            ["Port", (link) => link.port],
+            ["Tests", ({ result }) => (result ? <LinkBadge result={result} /> : "–")],
+            ["Port", (link) => link.port ?? "–"],
             ["Likely protocol", (link) => link.protocol ?? "–"],
-            ["Open connections", (link) => link.openConnections],
-            ["New connections", (link) => link.newConnections],
-            ["Actions", renderTestLink],
+            ["Open connections", (link) => link.openConnections ?? "–"],
+            ["New connections", (link) => link.newConnections ?? "–"],
+            ["Actions", (link) => renderTestLink(link, map.systemPrograms ?? [], suites)],
           ]}
         />
       </Card>

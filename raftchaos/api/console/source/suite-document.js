@@ -8,6 +8,9 @@ export const newSuite = (name, spec = {}) => ({
   spec,
 });
 
+/** Return whether a saved suite is that of a Kubernetes resource. Only a change of that resource can edit it. */
+export const belongsToResource = (name) => name.includes("/");
+
 export const asMap = (value) => (value && typeof value === "object" && !Array.isArray(value) ? value : {});
 /** Return the entries of a field, which may hold a single one without a list. */
 export const asList = (value) => (Array.isArray(value) ? value : value == null ? [] : [value]);

@@ -2,6 +2,7 @@
 import { useEffect, useMemo, useRef, useState } from "preact/hooks";
 import { downloadText, encodePath } from "./api.js";
 import { ActionButton, Card, Loading, PageTitle, ProblemAlert } from "./components.jsx";
+import { useStoredDraft } from "./draft.js";
 import { useQuery } from "./live.js";
 import { suiteAddress } from "./route.js";
 import { useHasRole } from "./session.js";
@@ -44,7 +45,8 @@ export function SuiteEditor({ name, status }) {
   const [loadProblem, setLoadProblem] = useState(null);
   useEffect(() => void import("./editor.js").then(setYaml, setLoadProblem), []);
   const { data: saved, problem } = useQuery(isOperator && name && encodePath`/suites/${name}/document`);
-  const [draft, setDraft] = useDraft(name);
+  // A draft has the `text`, and the `digest` of the saved suite from which it began.
+  const [draft, setDraft] = useStoredDraft(`raftchaos-suite-draft/${name ?? ""}`);
   // Until the first edit, the page follows the saved suite.
   const unedited = useMemo(
     () => yaml && saved && { text: yaml.toYaml(saved.document), digest: saved.digest },
@@ -83,24 +85,6 @@ export function SuiteEditor({ name, status }) {
       {content}
     </>
   );
-}
-
-/**
- * Return the unsaved edit of a suite, or null, and a function that applies a change to it.
- *
- * A draft has the `text`, and the `digest` of the saved suite from which it began. It lasts until the tab is closed.
- */
-function useDraft(name) {
-  const storageKey = `raftchaos-suite-draft/${name ?? ""}`;
-  const [draft, setDraft] = useState(() => JSON.parse(sessionStorage.getItem(storageKey)));
-  const latest = useRef(draft);
-  const changeDraft = (change) => {
-    latest.current = change(latest.current);
-    if (latest.current) sessionStorage.setItem(storageKey, JSON.stringify(latest.current));
-    else sessionStorage.removeItem(storageKey);
-    setDraft(latest.current);
-  };
-  return [draft, changeDraft];
 }
 
 function FirstWatch({ onFound }) {

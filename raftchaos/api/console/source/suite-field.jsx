@@ -1,4 +1,4 @@
-// The inputs of the suite editor, each with the problems that the cluster has found in its field.
+// Inputs, above all those of the suite editor, each with the problems that the cluster has found in its field.
 import { useId, useState } from "preact/hooks";
 import { ApiMessage } from "./components.jsx";
 import { formatNames } from "./format.js";

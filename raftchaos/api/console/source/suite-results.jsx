@@ -3,10 +3,12 @@ import { useEffect, useState } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { CellException } from "./cell-exception.jsx";
 import { ApiMessage, Card, Paged, SearchInput, StateBadge, Table, TextWithCode, matchesSearch } from "./components.jsx";
-import { camelCaseToWords, formatDate, formatNames, formatNumber } from "./format.js";
+import { camelCaseToWords, formatCount, formatDate, formatNames, formatNumber } from "./format.js";
 import { useQuery } from "./live.js";
-import { compareEvents, describePart, describePosition, eventLabel, eventOf } from "./matrix.jsx";
+import { compareEvents, describePart, describePosition, eventLabel, eventOf, resultLabel } from "./matrix.jsx";
 import { suiteEditorAddress, suiteRunAddress } from "./route.js";
+import { ServiceGraph } from "./service-graph.jsx";
+import { belongsToResource } from "./suite-document.js";
 
 const CELL_TONES = { passed: "good", failed: "bad", couldNotTell: "doubt", gone: "doubt", outdated: "calm outdated" };
 const CHANGE_TONES = { newlyFailed: "bad", weaker: "doubt", newlyPassed: "good", undecided: "doubt" };
@@ -24,7 +26,7 @@ const hasStatus =
   (cell) =>
     statuses.includes(cell.status);
 const CELL_FILTERS = {
-  "All cells": () => true,
+  "All tests": () => true,
   Failed: hasStatus("failed", "accepted"),
   Weaker: isWeaker,
   Inconclusive: hasStatus("couldNotTell"),
@@ -32,8 +34,10 @@ const CELL_FILTERS = {
   Outdated: hasStatus("outdated"),
 };
 const PAGE_SIZE = 25;
-// Each failure takes a paragraph.
-const FAILURES_PER_PAGE = 10;
+const PARAGRAPHS_PER_PAGE = 10;
+const TESTS_PER_WEAKNESS = 5;
+// A larger map would push the weaknesses far down the page.
+const MAX_DRAWN_LINKS = 12;
 // A table with more rows than this gets a search.
 const MAX_ROWS_WITHOUT_SEARCH = 10;
 // A response with more cells is too large to fetch after every event.
@@ -53,7 +57,13 @@ export const TaskLink = ({ task, children }) =>
   task ? <a href={encodePath`#/tasks/${task}`}>{children}</a> : children;
 // As in the report, a share is rounded down, so that only a flawless run has 100 %. 100 × 0.29 is slightly below 29.
 const formatShare = (share) => `${Math.floor(100 * share + 1e-9)}\u00a0%`;
-export const describeShare = (share) => `${formatShare(share)} of the applicable cells passed`;
+
+/** Say how far a run has come. Its repetitions and restarts go on after each experiment has had its turn. */
+export function describeProgress({ done, total, isRepetition, restartedService }) {
+  if (done < total) return `${done} of ${formatCount(total, "experiment")} done`;
+  if (restartedService) return `Restarting ${restartedService} after the last experiment`;
+  return isRepetition ? "Repeating an experiment to confirm its result" : "Finishing the run";
+}
 
 /** The numbers of the cells that make up the share, and apart from them, of those that have no current result. */
 export function Counts({ counts, cells }) {
@@ -72,7 +82,7 @@ export function Counts({ counts, cells }) {
       <dl>{[["Passed", counts.passed], ...inShare.filter(isPresent)].map(renderFigure)}</dl>
       {apart.length > 0 && (
         <div class="apart">
-          <span class="soft">Not in the share:</span>
+          <span class="soft">Not counted:</span>
           <dl>{apart.map(renderFigure)}</dl>
         </div>
       )}
@@ -81,77 +91,132 @@ export function Counts({ counts, cells }) {
 }
 
 /**
- * The failures, the changes, the table and the gaps of a run or a standing matrix.
+ * The map, the weaknesses, the changes, the table and the gaps of a run or a standing matrix.
  *
- * `isEditable` says that the user can change the saved suite. `statedReason` is a reason for missing results that the
- * page has already given.
+ * `isEditable` says that the user can change the saved suite.
  */
-export function Results({ run, isEditable, statedReason }) {
-  const { failures, changes } = run.summary;
-  const tasks = new Map(run.cells.map((cell) => [cell.experiment, cell.task]));
-  const editableSuite = isEditable ? run.suite : null;
+export function Results({ run, isEditable }) {
+  const { weaknesses = [], changes, links = [] } = run.summary;
+  const cells = run.cells.map((cell, index) => ({ ...cell, ...run.summary.cells[index] }));
+  const cellsByName = new Map(cells.map((cell) => [cell.experiment, cell]));
+  const editableSuite = isEditable && !belongsToResource(run.suite) ? run.suite : null;
   return (
     <>
-      {failures.length > 0 && <Failures failures={failures} tasks={tasks} editableSuite={editableSuite} />}
-      {changes.length > 0 && <Changes changes={changes} tasks={tasks} />}
-      {run.cells.length > 0 && <Cells run={run} statedReason={statedReason} />}
+      <LinkMap results={links.filter((link) => link.dependency)} />
+      {weaknesses.length > 0 && (
+        <Weaknesses weaknesses={weaknesses} cells={cellsByName} editableSuite={editableSuite} />
+      )}
+      {changes.length > 0 && <Changes changes={changes} cells={cellsByName} />}
+      {cells.length > 0 && <Cells run={run} cells={cells} />}
       <Coverage run={run} editableSuite={editableSuite} />
     </>
   );
 }
 
-function Failures({ failures, tasks, editableSuite }) {
-  const renderFailure = (failure) => (
-    <li key={failure.experiment} class={`insight ${failure.isAccepted ? "calm" : "bad"}`}>
-      <strong>
-        <TaskLink task={tasks.get(failure.experiment)}>{describePosition(failure.position)}</TaskLink>
-      </strong>{" "}
-      {failure.isNew && <StateBadge state="failed">new</StateBadge>}{" "}
-      {failure.isAccepted && <StateBadge state="accepted" />}
-      <p>
-        <ApiMessage text={failure.text} />
-      </p>
-      {failure.fix && (
-        <p>
-          <strong>Fix:</strong> <TextWithCode text={failure.fix} />
+/** The map of the links, whose `results` come with the most urgent first. */
+const LinkMap = ({ results }) =>
+  results.length > 0 && (
+    <Card title="Map">
+      <ServiceGraph links={results.slice(0, MAX_DRAWN_LINKS).map((result) => ({ ...result, result }))} />
+      {results.length > MAX_DRAWN_LINKS && (
+        <p class="soft hint">
+          These are the {MAX_DRAWN_LINKS} most urgent of {formatNumber(results.length)} links.
         </p>
       )}
-      {editableSuite && <CellException suite={editableSuite} failure={failure} />}
+    </Card>
+  );
+
+function Weaknesses({ weaknesses, cells, editableSuite }) {
+  const renderTest = (cell) => (
+    <li key={cell.experiment}>
+      <TaskLink task={cell.task}>{describePosition(cell.position)}</TaskLink>
+      {editableSuite && (
+        <CellException suite={editableSuite} position={cell.position} isAccepted={cell.status === "accepted"} />
+      )}
+    </li>
+  );
+  const renderWeakness = (weakness) => (
+    <li key={weakness.experiments[0]} class={`insight ${weakness.isAccepted ? "calm" : "bad"}`}>
+      <h3>
+        <TextWithCode text={`${weakness.title}.`} />
+      </h3>
+      {weakness.isNew && <StateBadge state="failed">new</StateBadge>}{" "}
+      {weakness.isAccepted && <StateBadge state="accepted" />}
+      <p>
+        <TextWithCode text={`${weakness.action} ${weakness.impact}`} />
+      </p>
+      {weakness.urgentStep && (
+        <p>
+          <strong>
+            <TextWithCode text={weakness.urgentStep} />
+          </strong>
+        </p>
+      )}
+      <p>
+        <strong>Fix in {weakness.service}:</strong> <TextWithCode text={weakness.fix} />
+      </p>
+      <details>
+        <summary>{weakness.otherCauses.length ? "Evidence and other causes" : "Evidence"}</summary>
+        {[weakness.evidence, ...weakness.otherCauses].map((text) => (
+          <p key={text}>
+            <TextWithCode text={text} />
+          </p>
+        ))}
+      </details>
+      <Paged items={weakness.experiments.map((name) => cells.get(name))} pageSize={TESTS_PER_WEAKNESS}>
+        {(shown) => <ul aria-label="The tests that have shown it">{shown.map(renderTest)}</ul>}
+      </Paged>
     </li>
   );
   return (
-    <Card title="Failures, worst first" class="failures">
-      <Paged items={failures} pageSize={FAILURES_PER_PAGE}>
-        {(shown) => <ol>{shown.map(renderFailure)}</ol>}
+    <Card title="Weaknesses, worst first" class="weaknesses">
+      <Paged items={weaknesses} pageSize={PARAGRAPHS_PER_PAGE}>
+        {(shown) => <ol>{shown.map(renderWeakness)}</ol>}
       </Paged>
     </Card>
   );
 }
 
-const Changes = ({ changes, tasks }) => (
-  <Card title="What has changed">
-    <Table
-      label="Changes"
-      rows={changes}
-      pageSize={PAGE_SIZE}
-      rowKey={(change) => change.experiment}
-      columns={[
-        [
-          "Cell",
-          (change) => <TaskLink task={tasks.get(change.experiment)}>{describePosition(change.position)}</TaskLink>,
-        ],
-        ["Change", ({ kind }) => <span class={`state ${CHANGE_TONES[kind] ?? "calm"}`}>{camelCaseToWords(kind)}</span>],
-        ["Details", (change) => <TextWithCode text={change.text} />],
-      ]}
-    />
-  </Card>
-);
+function Changes({ changes, cells }) {
+  // The `text` of the other changes has its time in UTC, and this page shows local times.
+  const renderDetails = ({ kind, text, experiment }) => {
+    const { label, earlier } = cells.get(experiment);
+    if (kind === "weaker") return <TextWithCode text={text} />;
+    return (
+      <span class="past-result">
+        Now: {label}. On {formatDate(earlier.endedMs)}: <TaskLink task={earlier.task}>{resultLabel(earlier)}</TaskLink>.
+      </span>
+    );
+  };
+  return (
+    <Card title="What has changed">
+      <Table
+        label="Changes"
+        rows={changes}
+        pageSize={PAGE_SIZE}
+        rowKey={(change) => change.experiment}
+        columns={[
+          [
+            "Test",
+            (change) => (
+              <TaskLink task={cells.get(change.experiment).task}>{describePosition(change.position)}</TaskLink>
+            ),
+          ],
+          [
+            "Change",
+            ({ kind }) => <span class={`state ${CHANGE_TONES[kind] ?? "calm"}`}>{camelCaseToWords(kind)}</span>,
+          ],
+          ["Details", renderDetails],
+        ]}
+      />
+    </Card>
+  );
+}
 
 /** The table, with a row for each link and a column for each event. Below it are the reasons for missing results. */
-function Cells({ run: { cells: plainCells, summary, progress }, statedReason }) {
+function Cells({ run: { summary, progress }, cells }) {
   const [search, setSearch] = useState("");
-  const [filter, setFilter] = useState("All cells");
-  const cells = plainCells.map((cell, index) => ({ ...cell, ...summary.cells[index] }));
+  const [filter, setFilter] = useState("All tests");
   const allRows = [...Map.groupBy(cells, ({ position }) => JSON.stringify([position.service, position.dependency]))];
   const rows = allRows.filter(
     ([, rowCells]) =>
@@ -190,14 +255,14 @@ function Cells({ run: { cells: plainCells, summary, progress }, statedReason }) 
         rows={rows}
         pageSize={PAGE_SIZE}
         rowKey={([key]) => key}
-        emptyMessage="No cell matches."
+        emptyMessage="No test matches."
         columns={[
           ["Service", ([, [cell]]) => cell.position.service],
           ["Dependency", ([, [cell]]) => cell.position.dependency ?? "one instance"],
           ...events.map(eventColumn),
         ]}
       />
-      <MissingResults cells={rows.flatMap(([, rowCells]) => rowCells)} statedReason={statedReason} />
+      <MissingResults cells={rows.flatMap(([, rowCells]) => rowCells)} headline={summary.headline} />
     </Card>
   );
 }
@@ -207,11 +272,11 @@ const toneOf = (cell) => (cell.status === "passed" && isWeaker(cell) ? "doubt" :
 const reasonOf = ({ blockedBy, error, inapplicableStep, explanation }) =>
   blockedBy ? `skipped, because ${blockedBy} was left broken.` : (error ?? inapplicableStep ?? explanation);
 
-/** Why cells have no result. The cells with the same reason share a paragraph. */
-function MissingResults({ cells, statedReason }) {
+/** Why cells have no result. The cells with the same reason share a paragraph, unless the headline has it. */
+function MissingResults({ cells, headline = "" }) {
   const explained = cells
     .filter(hasStatus("couldNotTell", "doesNotApply", "notRun"))
-    .filter((cell) => reasonOf(cell) && reasonOf(cell) !== statedReason);
+    .filter((cell) => reasonOf(cell) && !headline.includes(reasonOf(cell).replace(/\.$/, "")));
   const renderGroup = ([reason, group]) => (
     <p key={reason} class="soft hint">
       <strong>{formatNames(group.map((cell) => `“${describePosition(cell.position)}”`))}:</strong>{" "}
@@ -219,7 +284,7 @@ function MissingResults({ cells, statedReason }) {
     </p>
   );
   return (
-    <Paged items={[...Map.groupBy(explained, reasonOf)]} pageSize={FAILURES_PER_PAGE}>
+    <Paged items={[...Map.groupBy(explained, reasonOf)]} pageSize={PARAGRAPHS_PER_PAGE}>
       {(shown) => shown.map(renderGroup)}
     </Paged>
   );
@@ -256,7 +321,7 @@ function Coverage({ run: { untested, gone, counts }, editableSuite }) {
 
 export const Trend = ({ trend }) =>
   trend.length > 1 && (
-    <Card title="Share of the applicable cells that passed" class="shares">
+    <Card title="Share of the tests that passed" class="shares">
       <Table
         label="Trend"
         rows={trend.toReversed()}

@@ -1,18 +1,29 @@
 // The page of one suite run: its progress, its summary and its table. All results come judged from the API.
 import { downloadPage, encodePath, post, request } from "./api.js";
-import { ActionButton, ApiMessage, Card, Loading, PageTitle, RelativeTime, StateBadge, Table } from "./components.jsx";
+import {
+  ActionButton,
+  ApiMessage,
+  Card,
+  Loading,
+  PageTitle,
+  RelativeTime,
+  StateBadge,
+  Table,
+  TextWithCode,
+} from "./components.jsx";
+import { Continuation } from "./continuation.jsx";
 import { camelCaseToWords, formatCount, formatDate, formatEstimate } from "./format.js";
 import { PEER, useQuery } from "./live.js";
 import { suiteAddress, suiteRunAddress } from "./route.js";
 import { useHasRole } from "./session.js";
-import { Counts, Results, TaskLink, Trend, describeShare, useCellsQuery } from "./suite-results.jsx";
+import { Counts, Results, TaskLink, Trend, describeProgress, useCellsQuery } from "./suite-results.jsx";
 
 // The values are `[tone, words]`.
 const EXIT_CODES = {
   0: ["good", "passed"],
   1: ["bad", "failed"],
   4: ["doubt", "incomplete"],
-  5: ["doubt", "refused or halted"],
+  5: ["doubt", "refused"],
   6: ["bad", "a fault may be left"],
 };
 const STOP_REASONS = {
@@ -27,8 +38,13 @@ const STOP_REASONS = {
   checkFailed: "A check failed before any fault. Correct the suite's checks, or repair the system.",
 };
 
-const describeRun = ({ status, exitCode }) =>
-  exitCode === null ? ["live", status] : (EXIT_CODES[exitCode] ?? ["doubt", `exit code ${exitCode}`]);
+const STOP_LABELS = { halted: "halted", frozen: "frozen", cancelled: "stopped" };
+
+function describeRun({ status, exitCode, stopReason }) {
+  if (exitCode === null) return ["live", status];
+  const [tone, words] = EXIT_CODES[exitCode] ?? ["doubt", `exit code ${exitCode}`];
+  return [tone, (tone === "doubt" && STOP_LABELS[stopReason]) || words];
+}
 
 /** The result of a suite run, or its status until it has one. */
 export function SuiteRunBadge({ run }) {
@@ -81,10 +97,11 @@ export function SuiteRun({ id, status }) {
         Suite {run.suite}
       </PageTitle>
       <Outcome run={run} />
+      {isOperator && run.isResumable && saved && <Continuation run={run} isSaved={isSaved} status={status} />}
       {waitingCount > 0 && (
         <p class="notice">This suite has {formatCount(waitingCount, "waiting run")}, which Stop would end too.</p>
       )}
-      <Results run={run} isEditable={isOperator && isSaved} statedReason={leadingRefusal(run)} />
+      <Results run={run} isEditable={isOperator && isSaved} />
       {!run.hasDetails && <p class="none">The cluster has kept only the counts of this run.</p>}
       <OtherTasks run={run} />
       <Trend trend={run.summary.trend} />
@@ -108,33 +125,18 @@ function runsWaitingFor(run, runs) {
   return ids.at(-1) === run.id ? ids.slice(0, -1) : [];
 }
 
-/** Return the first reason for a refusal in a run that has ended without testing a cell. */
-const leadingRefusal = (run) =>
-  run.progress || hasTestedCells(run) ? undefined : run.cells.find((cell) => cell.error)?.error;
-
-// A run of a release before 0.6.0 has no `refreshed`, and its share comes from its own results.
-const hasTestedCells = ({ counts, summary }) => summary.passedShare !== null && counts.refreshed !== 0;
-
 function Outcome({ run }) {
   const { progress, counts, summary } = run;
   const [tone] = describeRun(run);
-  const refusal = leadingRefusal(run);
-  let headline = counts.notRun || summary.passedShare !== null ? "No cell was tested" : "No cell applies";
-  if (progress) headline = `${progress.done} of ${formatCount(progress.total, "experiment")} done`;
-  else if (hasTestedCells(run)) headline = describeShare(summary.passedShare);
   const earlierCount = run.cells.filter((cell) => cell.isCarriedOver).length;
   return (
     <div class={`verdict ${tone}`}>
       <p role="status">
-        <SuiteRunBadge run={run} /> <strong>{headline}</strong>
+        <SuiteRunBadge run={run} />{" "}
+        <strong>{progress ? describeProgress(progress) : <TextWithCode text={summary.headline} />}</strong>
         {progress?.remainingSeconds > 0 && <span class="soft">{formatEstimate(progress.remainingSeconds)} left</span>}
       </p>
       {progress && <Activity progress={progress} />}
-      {refusal && (
-        <p>
-          <ApiMessage text={refusal} />
-        </p>
-      )}
       {run.stopReason && <p>{STOP_REASONS[run.stopReason] ?? camelCaseToWords(run.stopReason)}</p>}
       {earlierCount > 0 && <p>The counts include {formatCount(earlierCount, "result")} from before this run.</p>}
       {progress && run.windowEndsMs && (

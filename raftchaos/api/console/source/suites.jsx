@@ -6,6 +6,7 @@ import { useQuery } from "./live.js";
 import { suiteAddress, suiteEditorAddress, suiteRunAddress } from "./route.js";
 import { renderSkips } from "./schedules.jsx";
 import { useHasRole } from "./session.js";
+import { belongsToResource } from "./suite-document.js";
 import { DownloadButton, SuiteRunBadge } from "./suite-run.jsx";
 
 // The page of a run links to the earlier ones of its suite.
@@ -28,7 +29,7 @@ export function Suites() {
             columns={[
               ["Suite", (suite) => <a href={suiteAddress(suite.name)}>{suite.name}</a>],
               ["Gives faults to", (suite) => formatNames(suite.services) || "–"],
-              ["Cells", (suite) => formatNumber(suite.cellCount)],
+              ["Tests", (suite) => formatNumber(suite.cellCount)],
               ["Schedule", renderSchedule],
               ["Window", (suite) => (suite.windowSeconds ? formatDuration(suite.windowSeconds) : "–")],
               ["Skipped", (suite) => renderSkips(suite.schedule?.firings ?? [])],
@@ -128,9 +129,11 @@ export function SuiteActions({ suite: { name, schedule, services, cellCount, may
       <ActionButton perform={start} confirmation={isRunning ? queueQuestion : startQuestion}>
         Start…
       </ActionButton>
-      <a class="button" href={suiteEditorAddress(name)}>
-        Edit
-      </a>
+      {!belongsToResource(name) && (
+        <a class="button" href={suiteEditorAddress(name)}>
+          Edit
+        </a>
+      )}
       {schedule && (
         <ActionButton perform={() => post(`${path}/${schedule.suspended ? "resume" : "suspend"}`)}>
           {schedule.suspended ? "Continue" : "Suspend"}

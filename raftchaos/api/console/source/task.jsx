@@ -19,6 +19,7 @@ import { Operations } from "./proxies.jsx";
 import { Clients, Dependencies, Diagnoses } from "./totals.jsx";
 import { useHasRole } from "./session.js";
 import { Timeline } from "./timeline.jsx";
+import { describeSinceFault, describeWatcher, hasRequests, latestState, watchersOf } from "./watchers.js";
 import {
   camelCaseToWords,
   capitalize,
@@ -86,7 +87,7 @@ function ExperimentResults({ task, report, problem, hasBegun }) {
           <p class="none">No fault has begun yet.</p>
         )}
       </Card>
-      {report?.probes.length > 0 && <Probes probes={report.probes} ended={hasEnded(task)} />}
+      {report?.probes.length > 0 && <Probes report={report} ended={hasEnded(task)} />}
       {report && <Dependencies report={report} />}
       {hasEnded(task) && <MovedMetrics task={task} />}
       {report?.operations?.faults && (
@@ -127,7 +128,8 @@ function TaskActions({ task }) {
           Approve
         </ActionButton>
       )}
-      {["running", "paused"].includes(task.status) && (
+      {/* An interception cannot be paused. */}
+      {["running", "paused"].includes(task.status) && !task.redirectPhase && (
         <ActionButton perform={commandHandler(task.status === "paused" ? "resume" : "pause")}>
           {task.status === "paused" ? "Continue" : "Pause"}
         </ActionButton>
@@ -202,44 +204,27 @@ function Verdict({ task, report }) {
   );
 }
 
-/**
- * The state of faults, clients and probes: the current one, or for an ended task the one while the faults were active.
- */
-function Impact({ task: { breach, unconfirmedFaults = [] }, report: { traffic, probes } }) {
-  const { reach, lacksQuorum } = useContext(Connectivity);
-  const { now: currentTraffic, faults: trafficUnderFaults } = traffic.phases;
-  const clientTraffic = currentTraffic ?? trafficUnderFaults;
-  const probesByState = Map.groupBy(probes, latestState);
-  const probeNamesIn = (state) => formatNames(probesByState.get(state).map((probe) => probe.name));
-  const timeLabel = reach ? "now" : "then";
-  const nodesWithFaults = unconfirmedFaults.map((fault) => fault.node);
-  const areAllLive = unconfirmedFaults.every((fault) => fault.status === "live");
-  const facts = {
-    "First failure after": breach?.afterMs > 0 && formatDuration(breach.afterMs / 1000),
-    Faults:
-      currentTraffic &&
-      (!nodesWithFaults.length
-        ? "none is active"
-        : lacksQuorum && areAllLive
-          ? "end by themselves"
-          : `${areAllLive ? "active" : "may be active"} at ${formatNames([...new Set(nodesWithFaults)].sort(compareNames))}`),
-    [currentTraffic ? `Clients ${timeLabel}` : "Clients under faults"]:
-      clientTraffic?.requests > 0 &&
-      `${formatNumber((100 * clientTraffic.failed) / clientTraffic.requests)} % of ${formatNumber(clientTraffic.requests)} requests failed`,
-    [currentTraffic ? `Service ${timeLabel}` : "Service at the end"]:
-      probes.length > 0 &&
-      (probesByState.has("bad")
-        ? `not as expected: ${probeNamesIn("bad")}`
-        : probesByState.has("unknown")
-          ? `unknown: ${probeNamesIn("unknown")}`
-          : "as expected"),
-  };
+/** Whether faults are active, and what each watcher has counted since the first one. */
+function Impact({ task, report }) {
+  const { breach, redirectPhase } = task;
+  const { lacksQuorum } = useContext(Connectivity);
+  const hasHadFault = report.timeline?.faults.length > 0;
+  const watchers = hasHadFault ? watchersOf(report).filter((watcher) => watcher.service || hasRequests(watcher)) : [];
+  const facts = [
+    ["First failure after", breach?.afterMs > 0 && formatDuration(breach.afterMs / 1000)],
+    ["Faults", !hasEnded(task) && describeActiveFaults(task, lacksQuorum)],
+    ["Interception", redirectPhase],
+    ...watchers.map((watcher) => [
+      `${describeWatcher(watcher)}, since the first fault`,
+      describeSinceFault(watcher, report),
+    ]),
+  ];
   return (
     <dl>
-      {Object.entries(facts).map(
+      {facts.map(
         ([name, text]) =>
           text && (
-            <div key={name}>
+            <div>
               <dt>{name}</dt>
               <dd>{text}</dd>
             </div>
@@ -249,9 +234,19 @@ function Impact({ task: { breach, unconfirmedFaults = [] }, report: { traffic, p
   );
 }
 
-/** A second without a request says nothing new, so the last one with a result counts. */
-const latestState = ({ states }) =>
-  states.findLast((state) => state && state !== "quiet") ?? (states.includes("quiet") ? "quiet" : "unknown");
+function describeActiveFaults({ steps, unconfirmedFaults = [] }, lacksQuorum) {
+  // The other live runs are those of an interception, which begins before the first fault.
+  const runsOfSteps = new Set(steps.flatMap((step) => step.runs.map((run) => run.id)));
+  const faults = unconfirmedFaults.filter((fault) => fault.status !== "live" || runsOfSteps.has(fault.run));
+  if (!faults.length) return "none is active";
+  const areAllLive = faults.every((fault) => fault.status === "live");
+  if (lacksQuorum && areAllLive) return "end by themselves";
+  const nodes = [...new Set(faults.map((fault) => fault.node))].sort(compareNames);
+  return `${areAllLive ? "active" : "may be active"} at ${formatNames(nodes)}`;
+}
+
+const STATE_LABELS = { bad: "not as expected", quiet: "nothing to judge" };
+const ProbeState = ({ state }) => <StateBadge state={state}>{STATE_LABELS[state]}</StateBadge>;
 const describeProbeTotals = ({ type, total: requestCount, failed: failedCount }) =>
   requestCount
     ? `${formatCount(requestCount, ["traffic", "service"].includes(type) ? "request" : "check")}, ${failedCount ? formatNumber(failedCount) : "none"} failed`
@@ -259,18 +254,18 @@ const describeProbeTotals = ({ type, total: requestCount, failed: failedCount })
       ? "no readable request"
       : "nothing is known";
 
-const Probes = ({ probes, ended }) => (
+const Probes = ({ report, ended }) => (
   <Card title="The steady state">
     <Table
       label="Probes of the steady state"
       rowKey={(probe) => probe.name}
-      rows={probes}
+      rows={report.probes}
       columns={[
         ["Probe", (probe) => probe.name],
-        [ended ? "At the end" : "Latest result", (probe) => <StateBadge state={latestState(probe)} />],
+        [ended ? "At the end" : "Latest result", (probe) => <ProbeState state={latestState(probe, report)} />],
         ["In all", describeProbeTotals],
         ["Could not run", (probe) => (probe.notRun ? formatNumber(probe.notRun) : "–")],
-        ["First problem", (probe) => probe.failures[0]?.text ?? "–"],
+        ["First problem", ({ failures: [first] }) => (first ? <TextWithCode text={first.text} /> : "–")],
       ]}
     />
   </Card>

@@ -3,6 +3,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { encodePath } from "./api.js";
 import { useQuery } from "./live.js";
 import { Card, Loading, OutcomeBadge, PageTitle, RelativeTime, Table } from "./components.jsx";
+import { useSearch } from "./route.js";
 import { useHasRole } from "./session.js";
 import { formatCount, formatDuration, hasEnded } from "./format.js";
 
@@ -15,8 +16,8 @@ const DEBOUNCE_MS = 250;
 
 export function Tasks() {
   const isOperator = useHasRole("operator");
-  const [typedText, setTypedText] = useState("");
-  const [search, setSearch] = useState("");
+  const [typedText, setTypedText] = useSearch();
+  const [search, setSearch] = useState(typedText.trim());
   useEffect(() => {
     const timer = setTimeout(() => setSearch(typedText.trim()), DEBOUNCE_MS);
     return () => clearTimeout(timer);

@@ -1,5 +1,5 @@
-// The timeline of a task: steps, nodes, probes and client traffic on one time axis. All lanes and charts have the same
-// width, so a vertical line through them is a single moment.
+// The timeline of a task: its steps, its nodes, and the record of each watcher, on one time axis. All lanes and charts
+// have the same width, so a vertical line through them is a single moment.
 import { useContext, useMemo, useState } from "preact/hooks";
 import { Chart } from "./chart.jsx";
 import { Connectivity } from "./live.js";
@@ -12,6 +12,7 @@ import {
   formatTime,
   toneOf,
 } from "./format.js";
+import { describeWatcher, hasRequests, watchersOf } from "./watchers.js";
 
 // Some nodes may not have reported this last part of a final report.
 const INCOMPLETE_TAIL_MS = 3000;
@@ -19,13 +20,20 @@ const INCOMPLETE_TAIL_MS = 3000;
 const MIN_BASELINE_MS = 20_000;
 // The lanes of further nodes are hidden until the user expands them.
 const MAX_COLLAPSED_LANES = 12;
+const CHART_HEIGHT_PX = 84;
+const STATE_TITLES = {
+  ok: "good",
+  bad: "not as expected",
+  quiet: "nothing to judge",
+  unknown: "could not be observed",
+};
 
 /** `report` is the task's interim or final report. */
 export function Timeline({ task, report }) {
   // This is the index of the sample that the user points at.
   const [cursorIndex, setCursorIndex] = useState(null);
   const [showAllNodes, setShowAllNodes] = useState(false);
-  const { startMs, knownMs, intervalMs, sampleCount, charts, probes, times } = useMemo(
+  const { startMs, knownMs, intervalMs, sampleCount, groups, waitChart, times } = useMemo(
     () => timelineData(report, task),
     [report],
   );
@@ -35,24 +43,54 @@ export function Timeline({ task, report }) {
   const { staleSinceMs } = useContext(Connectivity);
   // Runs that have not ended are drawn up to this time.
   const openRunsEndMs = staleSinceMs || endMs;
-  const spans = faultSpans(task, openRunsEndMs);
+  const spans = (report.timeline?.faults ?? []).map((span) => [
+    span.startMs / 1000,
+    (span.endMs ?? openRunsEndMs) / 1000,
+  ]);
   const nodes = [...new Set(task.steps.flatMap((step) => step.runs.map((run) => run.node)))].sort(compareNames);
   const track = { startMs, endMs };
   const breachMarker = brokeMs && (
     <Bar {...track} from={brokeMs} to={brokeMs} tone="broke" title="Here the service broke" />
   );
   const stepStartsMs = task.steps.map((step) => Math.min(...step.runs.map((run) => run.activeMs || Infinity)));
-  const [requests, latency] = charts;
-  const chartsWithData = charts.filter(({ lines }) =>
-    lines.some(([, , values]) => values.some((value) => value != null)),
-  );
+  const charts = [...groups.flatMap((group) => group.charts), ...(waitChart ? [waitChart] : [])];
   // The legends show the sample under the cursor, or else the breach of an ended task, or else the latest sample.
   const sampleIndex = Math.min(
     cursorIndex ?? (brokeMs && task.endedMs ? Math.floor((brokeMs - startMs) / intervalMs) : sampleCount),
-    requests.lines[0][2].findLastIndex((value) => value != null),
+    Math.max(0, ...charts.map(({ lines }) => lines[0][2].findLastIndex((value) => value != null))),
   );
   const formatSample = (values, unit) =>
-    values[sampleIndex] == null ? "" : `${formatNumber(values[sampleIndex])}${unit}`;
+    values[sampleIndex] == null ? "–" : `${formatNumber(values[sampleIndex])}${unit}`;
+  const describeSample = ({ label, unit, lines }) =>
+    `${label}: ${lines.map(([name, , values]) => `${name} ${formatSample(values, unit)}`).join(", ")}`;
+  const renderChart = (chart) => (
+    <div class="line plot" key={chart.label}>
+      <div class="legend">
+        <span class="soft">{chart.name}</span>
+        {chart.lines.map(([label, kind, values]) => (
+          <span key={kind} class={`key ${kind}`}>
+            {label} <b>{formatSample(values, chart.unit)}</b>
+          </span>
+        ))}
+      </div>
+      <Chart
+        // Only the last chart has the time axis, so a chart is created anew when it stops being the last.
+        key={String(chart === charts.at(-1))}
+        label={chart.label}
+        from={startMs / 1000}
+        to={endMs / 1000}
+        times={times}
+        lines={chart.lines}
+        isStacked={chart !== waitChart}
+        height={CHART_HEIGHT_PX}
+        shadedSpans={spans}
+        markerTime={brokeMs && brokeMs / 1000}
+        showTimeAxis={chart === charts.at(-1)}
+        cursorIndex={cursorIndex}
+        onCursorMove={setCursorIndex}
+      />
+    </div>
+  );
   return (
     <>
       <div>
@@ -94,50 +132,28 @@ export function Timeline({ task, report }) {
             {showAllNodes ? "Fewer" : `All ${formatCount(nodes.length, "node")}`}
           </button>
         )}
-        {probes.map((probe) => (
-          <Lane key={probe.name} name={probe.name}>
-            {groupEqualStates(probe.states).map(([state, from, to]) => (
-              <Bar
-                key={from}
-                {...track}
-                from={startMs + from * intervalMs}
-                to={startMs + to * intervalMs}
-                tone={`probe ${state}`}
-                title={`${probe.name}: ${state === "quiet" ? "running, without readable requests" : state}`}
-              />
-            ))}
-            <Bar {...track} from={knownMs} to={endMs} tone="waiting" title="not known yet" />
-            {breachMarker}
-          </Lane>
-        ))}
-        {chartsWithData.map(({ name, unit, lines }) => (
-          <div class="line plot" key={name}>
-            <div class="legend">
-              <strong>{name}</strong>
-              {lines.map(([label, kind, values]) => (
-                <span key={kind} class={`key ${kind}`}>
-                  {label} <b>{values[sampleIndex] == null ? "–" : `${formatNumber(values[sampleIndex])}${unit}`}</b>
-                </span>
+        {groups.map(({ key, name, states, charts: ownCharts }) => (
+          <div class="watcher" key={key}>
+            <Lane name={name}>
+              {groupEqualStates(states).map(([state, from, to]) => (
+                <Bar
+                  key={from}
+                  {...track}
+                  from={startMs + from * intervalMs}
+                  to={startMs + to * intervalMs}
+                  tone={`probe ${state}`}
+                  title={`${name}: ${STATE_TITLES[state]}`}
+                />
               ))}
-            </div>
-            <Chart
-              // Recreate the charts when their number changes, because only the last one has the time axis.
-              key={chartsWithData.length}
-              label={name}
-              from={startMs / 1000}
-              to={endMs / 1000}
-              times={times}
-              lines={lines}
-              shadedSpans={spans}
-              markerTime={brokeMs && brokeMs / 1000}
-              showTimeAxis={name === chartsWithData.at(-1).name}
-              cursorIndex={cursorIndex}
-              onCursorMove={setCursorIndex}
-            />
+              <Bar {...track} from={knownMs} to={endMs} tone="waiting" title="not known yet" />
+              {breachMarker}
+            </Lane>
+            {ownCharts.map(renderChart)}
           </div>
         ))}
+        {waitChart && renderChart(waitChart)}
       </div>
-      {chartsWithData.length > 0 && (
+      {charts.length > 0 && (
         <div class="line">
           <div class="moment">
             <label for="moment">Moment</label>
@@ -150,14 +166,15 @@ export function Timeline({ task, report }) {
             max={sampleCount - 1}
             value={sampleIndex}
             onInput={(event) => setCursorIndex(Number(event.target.value))}
-            aria-valuetext={`${formatTime(startMs + sampleIndex * intervalMs)}: ${formatSample(requests.lines[0][2], " requests per second")}, ${formatSample(requests.lines[1][2], " failed")}, ${formatSample(latency.lines[1][2], " ms for 95 %")}`}
+            aria-valuetext={[formatTime(startMs + sampleIndex * intervalMs), ...charts.map(describeSample)].join(". ")}
           />
         </div>
       )}
       <p class="soft hint">
-        {chartsWithData.length > 0 && report.traffic.subject && `The charts show ${report.traffic.subject}. `}
         {spans.length ? "Faults were active in the shaded time." : "No fault was active."}
         {brokeMs && " The service broke at the dashed line."}
+        {groups.some(({ states }) => states.includes("quiet")) &&
+          " A gray line had no request or finished job to judge."}
         {endMs > knownMs && " Dotted parts are not known yet."}
       </p>
     </>
@@ -188,8 +205,12 @@ function Bar({ startMs, endMs, from, to, tone = "", title, children }) {
  * Extract the series to draw from a report. They are trimmed so that the baseline before the task is half as long as
  * the planned experiment, but at least MIN_BASELINE_MS.
  */
-function timelineData({ startMs, intervalMs, traffic, probes, task: { endedMs } }, task) {
-  const allSeries = [traffic.requests, ...probes.map((probe) => probe.states)];
+function timelineData(report, task) {
+  const { startMs, intervalMs, traffic, probes } = report;
+  const watchers = watchersOf(report);
+  const unwatched = probes.filter((probe) => !watchers.some((watcher) => watcher.probe === probe));
+  const allSeries = [...watchers, ...unwatched].map(({ states }) => states);
+  if (watchers.some((watcher) => watcher.isAllTraffic)) allSeries.push(traffic.requests);
   const firstSampleIndexes = allSeries
     .map((values) => values.findIndex((value) => value != null))
     .filter((index) => index >= 0);
@@ -199,52 +220,54 @@ function timelineData({ startMs, intervalMs, traffic, probes, task: { endedMs } 
   );
   const firstIndex = Math.max(firstSampleIndexes.length ? Math.min(...firstSampleIndexes) : 0, baselineStartIndex);
   // An interim report contains only samples that all nodes have reported.
-  const incompleteSamples = endedMs ? Math.ceil(INCOMPLETE_TAIL_MS / intervalMs) : 0;
+  const incompleteSamples = report.task.endedMs ? Math.ceil(INCOMPLETE_TAIL_MS / intervalMs) : 0;
   const trim = (values) => values.slice(firstIndex, values.length - incompleteSamples);
-  const perSecond = (values) => trim(values).map((value) => (value == null ? null : (value * 1000) / intervalMs));
   const sampleCount = Math.max(traffic.requests.length - firstIndex - incompleteSamples, 0);
   const trimmedStartMs = startMs + firstIndex * intervalMs;
+  const groupOf = (watcher, key) => {
+    const name = describeWatcher(watcher);
+    // The record has a count of 0 also where nothing was observed.
+    const isObserved = (index) => watcher.isAllTraffic || ![null, "unknown"].includes(watcher.states[index]);
+    const perSecond = (counts) =>
+      trim(
+        counts.map((count, index) =>
+          count || (count === 0 && isObserved(index)) ? (count * 1000) / intervalMs : null,
+        ),
+      );
+    const chartOf = (title, fields) => ({
+      name: title,
+      label: `${title}, ${name}`,
+      unit: "",
+      lines: Object.entries(fields).map(([field, label]) => [label, `count-${field}`, perSecond(watcher[field])]),
+    });
+    const charts = [];
+    if (hasRequests(watcher))
+      charts.push(chartOf("Requests a second", { good: "good", late: "late", failed: "failed" }));
+    if (watcher.done.length && hasRequests(watcher))
+      charts.push(chartOf("Jobs or writes a second", { done: "finished" }));
+    return { key, name, states: trim(watcher.states), charts };
+  };
+  const longestWaits = traffic.requests.map((_, index) => {
+    const waits = watchers.map((watcher) => watcher.longestWaitMs[index]).filter((waitMs) => waitMs != null);
+    return waits.length ? Math.max(...waits) : null;
+  });
   return {
     startMs: trimmedStartMs,
     knownMs: trimmedStartMs + Math.max(sampleCount, 1) * intervalMs,
     intervalMs,
     sampleCount,
     times: Array.from({ length: sampleCount }, (_, index) => (trimmedStartMs + (index + 0.5) * intervalMs) / 1000),
-    probes: probes.map((probe) => ({ ...probe, states: trim(probe.states) })),
-    charts: [
-      {
-        name: "Requests a second",
-        unit: "",
-        lines: [
-          ["all", "rate", perSecond(traffic.requests)],
-          ["failed", "errors", perSecond(traffic.failed)],
-        ],
-      },
-      {
-        name: "Response time",
-        unit: " ms",
-        lines: [
-          ["p50", "p50", trim(traffic.p50)],
-          ["p95", "p95", trim(traffic.p95)],
-          ["p99", "p99", trim(traffic.p99)],
-        ],
-      },
+    groups: [
+      ...unwatched.map(({ name, states }) => ({ key: `probe ${name}`, name, states: trim(states), charts: [] })),
+      ...watchers.map(groupOf),
     ],
+    waitChart: longestWaits.some((waitMs) => waitMs != null) && {
+      name: "Wait for a response",
+      label: "Wait for a response",
+      unit: " ms",
+      lines: [[watchers.at(-1).isAllTraffic ? "p99" : "longest", "rate", trim(longestWaits)]],
+    },
   };
-}
-
-/** Return the periods in which any fault was active, as `[from, to]` in seconds. Overlapping periods are merged. */
-function faultSpans(task, openRunsEndMs) {
-  const runs = task.steps.flatMap((step) => step.runs).filter((run) => run.activeMs);
-  const spans = runs
-    .map((run) => [run.activeMs / 1000, (faultsEndedMs(run) || openRunsEndMs) / 1000])
-    .sort((a, b) => a[0] - b[0]);
-  return spans.reduce((merged, [from, to]) => {
-    const last = merged.at(-1);
-    if (last && from <= last[1] + 0.5) last[1] = Math.max(last[1], to);
-    else merged.push([from, to]);
-    return merged;
-  }, []);
 }
 
 /** Group consecutive equal states into `[state, fromIndex, toIndex]`, where `toIndex` is exclusive. */

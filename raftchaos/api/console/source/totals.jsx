@@ -1,5 +1,5 @@
 // The cards of a task's page that say what clients saw, what the dependencies got, and why the service failed.
-import { Card, Table } from "./components.jsx";
+import { Card, Table, TextWithCode } from "./components.jsx";
 import { formatDuration, formatNumber, hasEnded } from "./format.js";
 
 const PERIOD_LABELS = { before: "before", faults: "under faults", after: "afterwards" };
@@ -8,7 +8,10 @@ export const Diagnoses = ({ diagnoses }) => (
   <Card title="Why it failed">
     {diagnoses.map(({ text, advice }) => (
       <p key={text}>
-        <strong>{text}</strong> {advice}
+        <strong>
+          <TextWithCode text={text} />
+        </strong>{" "}
+        <TextWithCode text={advice ?? ""} />
       </p>
     ))}
   </Card>
@@ -28,7 +31,10 @@ export function Clients({ report }) {
         rows={rows}
         columns={[
           ...totalColumns("Probe or load", "Requests"),
-          ["Most frequent failure", (row) => row.mostFrequentFailures[0]?.text ?? "–"],
+          [
+            "Most frequent failure",
+            ({ mostFrequentFailures: [first] }) => (first ? <TextWithCode text={first.text} /> : "–"),
+          ],
         ]}
       />
       {hasEnded(report.task) && report.task.reasons?.some((reason) => reason.probes.length) && (
