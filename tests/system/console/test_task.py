@@ -123,6 +123,7 @@ async def test_an_interception_is_no_fault_and_cannot_be_paused(
 ) -> None:
     with service_chain(tmp_path, ["shop", "stock"]) as ports, steady_requests(ports[0]):
         document = watched("shop", "http_error", statusCode=503)
+        document["spec"]["safety"] = {"allow": ["closeDatabaseConnections"]}
         document["spec"]["steps"][0] |= {"delayBeforeSeconds": 15, "durationSeconds": 10}
         task = await asyncio.to_thread(signed_in.submit, document)
         await go_to(browser, f"tasks/{task}")
@@ -135,7 +136,9 @@ async def test_an_interception_is_no_fault_and_cannot_be_paused(
         await asyncio.to_thread(signed_in.wait_task, task, 300)
 
 
-async def test_late_requests_and_finished_jobs_are_drawn(signed_in: Cluster, browser: Browser, job_server: int) -> None:
+async def test_late_requests_and_finished_jobs_are_drawn(
+    signed_in: Cluster, browser: Browser, job_server: int, tmp_path: Path
+) -> None:
     address = f"127.0.0.1:{free_port()}"
     proxy = {"name": "web", "listen": address, "upstream": f"127.0.0.1:{job_server}"}
     signed_in["node-1"].post("/api/v1/proxies", proxy, 60)
@@ -147,9 +150,14 @@ async def test_late_requests_and_finished_jobs_are_drawn(signed_in: Cluster, bro
     slow = {"name": "slow", "scenario": "latency", "parameters": {"proxy": "web", "latencyMs": 3000}}
     steps = [{**slow, "durationSeconds": 6, "delayBeforeSeconds": 5}, outage("down", 4, delayBeforeSeconds=3)]
     probe = {"name": "served", "type": "traffic", "parameters": {"load": "pages"}, "expect": {"maxErrorRate": 0.5}}
-    document = orchestration("parallel", steps, load=loads, steadyState=[{**probe, "during": ["after"]}])
-    task = await asyncio.to_thread(signed_in.submit, document)
-    await asyncio.to_thread(signed_in.wait_task, task, 300)
+    # Only beside a `service` probe does an audit follow its jobs.
+    service_probes = watched("shop", "packet_reject")["spec"]["steadyState"]
+    document = orchestration(
+        "parallel", steps, load=loads, steadyState=[{**probe, "during": ["after"]}, *service_probes]
+    )
+    with service_chain(tmp_path, ["shop", "stock"]) as ports, steady_requests(ports[0]):
+        task = await asyncio.to_thread(signed_in.submit, document)
+        await asyncio.to_thread(signed_in.wait_task, task, 300)
     await go_to(browser, f"tasks/{task}")
     await browser.sees("jobs or writes finished")
     peaks = await browser.value(PEAKS)

@@ -51,7 +51,8 @@ const LEFT_OUT_REASONS = {
   startWithoutConsent: "no start during an outage unless you opt in to restarting services",
   startWithoutSupervisor: "no start during an outage, because no supervisor is known",
   replacementWithoutConsent: "no eviction and no rollout unless you opt in to them",
-  replacementWithVolumes: "no eviction and no rollout of pods with volumes unless you opt in to restarting dependencies",
+  replacementWithVolumes:
+    "no eviction and no rollout of pods with volumes unless you opt in to restarting dependencies",
   replacementWithoutRequests: "no eviction and no rollout, because it serves no requests, and no job is audited",
   startInContainer: "no start during an outage for a container",
   startTakesDownOthers: "no start during an outage, because systemd would also restart a service that has not opted in",
