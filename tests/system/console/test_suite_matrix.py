@@ -168,7 +168,7 @@ async def test_a_repetition_is_not_shown_as_a_finished_run(
 async def test_the_name_of_a_suite_may_have_a_namespace(
     cluster: Cluster, lone_peer: PeerProcess, browser: Browser, link: ConsoleLinkFactory, tmp_path: Path
 ) -> None:
-    document = {**suite_document(SMALL_SPEC), "metadata": {"name": "weekly", "namespace": "shop"}}
+    document = {**suite_document(SMALL_SPEC), "metadata": {"name": "shop/weekly", "namespace": "shop"}}
     lone_peer.post("/api/v1/suites", {"document": document, "impersonation": {"user": "alice"}}, 60)
     await browser.open(link(cluster))
     await go_to(browser, "services")

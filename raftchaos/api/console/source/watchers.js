@@ -15,11 +15,11 @@ export const hasRequests = ({ good, late, failed }) => sum(good) + sum(late) + s
  * is all there is of a task without probes, and of one that a release before 0.6.0 has recorded.
  */
 export function watchersOf({ timeline, probes, traffic }) {
-  // Without a watched service, an audit reads its writes only at the end, and so does not know when they finished.
+  // Without a watched service, an audit may read its writes only at the end, and so does not know when they finished.
   const followsJobs = timeline?.watchers.some((watcher) => watcher.service);
   const watchers = (timeline?.watchers ?? []).map((watcher) => ({
     ...watcher,
-    done: followsJobs ? watcher.done : [],
+    done: followsJobs || sum(watcher.done) ? watcher.done : [],
     probe: probes.find(({ name }) => name === watcher.name),
     // Those releases have called a service good whenever it could be observed.
     states: watcher.service && !sum(watcher.good) ? watcher.states.map(withoutOk) : watcher.states,
