@@ -5,6 +5,7 @@ its current spec is accepted, so a refused change also removes the earlier suite
 """
 
 import asyncio
+import logging
 from collections.abc import Callable
 from contextlib import suppress
 from functools import cached_property
@@ -31,6 +32,7 @@ from raftchaos.common.errors import (
 from raftchaos.common.network.kubernetes import Json
 from raftchaos.common.system.clock import Clock
 from raftchaos.common.text import join_names
+from raftchaos.monitoring.metrics.catalog.metric import OTHER
 from raftchaos.operator.api_client import ApiServerClient
 from raftchaos.operator.authorization import ExperimentAuthorizer
 from raftchaos.operator.controller import describe_outage, emit_event
@@ -49,6 +51,8 @@ _DELETION_POLL_SECONDS: Final = 1.0
 """`kubectl delete` waits for the end of the suite's run, so that is polled more often than a schedule."""
 _STALE_RESOURCE_STATUSES: Final = (404, 409)
 """The API server's responses to a patch of a resource that was deleted or changed meanwhile."""
+
+log = logging.getLogger(__name__)
 
 
 class SuiteResource(CustomResource):
@@ -154,6 +158,10 @@ class SuiteController:
             self._metrics.record_error(error.spec.code)
             if self._errors.report(resource.uid, f"{resource.display_name}: {error}"):
                 await self._emit_event(resource, "Retrying", str(error), warning=True)
+        except Exception as error:  # One suite must not take the webhook and the other namespaces' suites with it.
+            self._metrics.record_error(OTHER)
+            if self._errors.report(resource.uid, f"{resource.display_name}: {error!r}"):
+                log.exception("could not reconcile %s", resource.display_name)
         finally:
             self._metrics.record_reconciliation(self._clock.boot() - started_at)
 

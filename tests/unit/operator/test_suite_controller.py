@@ -401,6 +401,17 @@ async def test_a_suite_waits_for_the_cluster_and_is_saved_again_if_lost(operator
         assert [(await operator.reconcile()).status.suite] == list(operator.peers.saved)
 
 
+async def test_a_bug_is_logged_once_and_does_not_end_the_operator(
+    operator: Operator, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    with monkeypatch.context() as patches:
+        patches.setattr(operator.peers, "counts", None)
+        await operator.apply(suite(experiment()))
+        assert (await operator.reconcile()).status.phase is None
+    assert [record.exc_info[0] for record in caplog.records if record.exc_info] == [AttributeError]
+    assert (await operator.reconcile()).status.phase == "Saved"
+
+
 async def test_deletion_waits_for_the_end_of_the_run(operator: Operator) -> None:
     await operator.apply(suite(experiment()))
     operator.peers.runs = (run_row("now", None),)
