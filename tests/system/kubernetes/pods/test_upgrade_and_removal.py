@@ -12,7 +12,7 @@ from tests.support.processes.cluster_driver import wait_until
 from tests.support.real_kubernetes.images import RAFTCHAOS_IMAGE, UPGRADED_IMAGE
 from tests.support.real_kubernetes.kubectl import Json
 from tests.support.real_kubernetes.pod_cluster import PodCluster, container_pid
-from tests.support.real_kubernetes.pod_shop import PodShop
+from tests.support.real_kubernetes.pod_shop import NAMESPACE, PodShop
 
 pytestmark = [pytest.mark.release, pytest.mark.root, pytest.mark.kubernetes, pytest.mark.timeout(600, func_only=True)]
 
@@ -79,13 +79,30 @@ def test_an_upgrade_replaces_all_pods_and_keeps_the_tasks(pods: PodCluster, earl
     assert {earlier_task, run_experiment(pods, "upgraded")} <= task_ids(pods)
 
 
-def test_a_reinstallation_continues_with_the_data_that_helm_left(pods: PodCluster, earlier_task: str) -> None:
-    pods.run("helm", "uninstall", "chaos", "-n", "raftchaos", "--wait", "--cascade=foreground")
+def test_helm_leaves_the_data_but_no_fault_and_no_finalizer(pods: PodCluster, shop: PodShop, earlier_task: str) -> None:
+    def replicas() -> int:
+        return int(pods.read("-n", NAMESPACE, "deployment", "web")["spec"]["replicas"])
+
+    # Reverting this fault takes rights that Helm deletes.
+    step = {"name": "one is left", "scenario": "scale", "durationSeconds": 600, "parameters": {"replicas": 1}}
+    common = {"apiVersion": "raftchaos.io/v1", "metadata": {"name": "held", "namespace": NAMESPACE}}
+    experiment = {
+        **common,
+        "kind": "ChaosOrchestration",
+        "spec": {"targetServices": [{"name": "web"}], "steps": [step]},
+    }
+    pods.apply(experiment, {**common, "kind": "ChaosSuite", "spec": {"experiments": [experiment]}})
+    pods.kubectl("-n", NAMESPACE, "wait", "chaossuite/held", "--for=jsonpath={.status.phase}=Saved", "--timeout=1m")
+    wait_until(lambda: replicas() == 1, 60, "the fault is active", 0.5)
+    pods.run("helm", "uninstall", "chaos", "-n", "raftchaos", "--wait")
+    assert replicas() == 2
+    pods.kubectl("-n", NAMESPACE, "delete", "chaos/held", "chaossuite/held", "--timeout=10s")
     # Even with --wait, Helm may return before everything is gone.
     pods.kubectl("wait", "--for=delete", "namespace/raftchaos-nodes", "--timeout=2m")
     wait_until(lambda: not own_pods(pods), 120, "the pods of the release are gone", 0.5)
     pods.install_with_helm()
     assert {earlier_task, run_experiment(pods, "reinstalled")} <= task_ids(pods)
+    assert json.loads(pods.peer("suite", "list", "-o", "json"))["suites"] == []
 
 
 def test_a_removal_amid_an_experiment_leaves_nothing(pods: PodCluster, shop: PodShop) -> None:
@@ -129,3 +146,12 @@ def test_helm_upgrades_release_0_4_0_whose_tokens_are_then_unused(pods: PodClust
     wait_until(lambda: owners() == ["raftchaos/raftchaos-operator"], 60, "the operator has taken over", 2)
     pods.remove_tokens_of_0_4_0()
     assert {old_task, run_experiment(pods, "upgraded")} <= task_ids(pods)
+
+
+def test_the_script_removes_what_helm_has_left(pods: PodCluster) -> None:
+    pods.remove()
+    pods.install_with_helm()
+    run_experiment(pods, "left")
+    pods.run("helm", "uninstall", "chaos", "-n", "raftchaos")
+    pods.remove()
+    assert "raftchaos" not in pods.kubectl("get", "namespaces,crd,clusterroles,clusterrolebindings", "-o", "name")
