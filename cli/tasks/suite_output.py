@@ -39,6 +39,8 @@ def present_results(
     data = {"tasks": results.result_tasks, "matrix": results.view.cells, "suiteRun": results.view, **(more_data or {})}
     causes = failure_cause_parts(peers, output, _tasks_without_cell(results))
     show(output, data, *heading, *_table_parts(results), *causes, *_unconfirmed_parts(results))
+    if not results.needs_analytics:
+        return
     reported_ids = [task_id for task_id in results.own_ids if task_id in results.reports]
     for task_id, moved in fetch_moved_metrics(peers, reported_ids).items():
         results.reports[task_id] = replace(results.reports[task_id], moved_metrics=moved)

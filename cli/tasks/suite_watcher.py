@@ -4,7 +4,10 @@ import asyncio
 import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from itertools import batched
 from typing import Final
+
+import msgspec
 
 from raftchaos.cli.tasks.hints import warn_about_unused_proxies
 from raftchaos.cli.views.output import print_note, sanitize
@@ -25,10 +28,18 @@ _POLL_SECONDS: Final = 0.3
 _MAX_POLL_SECONDS: Final = 3.0
 _POLL_PAUSE_FACTOR: Final = 3
 """The pause after a read lasts at least this many times as long as the read, which is slow for thousands of cells."""
+_CONCURRENT_READS: Final = 8
+"""The tasks that are read at once, so that a slow link does not cost a round trip for each."""
 
 
 class OverdueError(Exception):
     """The task or the earlier run that a suite run is waiting for has outlasted the time limit."""
+
+
+class _ReportFile(msgspec.Struct):
+    """The part of a suite's report in JSON that the view of its run lacks."""
+
+    reports: list[TaskReport]
 
 
 @dataclass(slots=True)
@@ -37,6 +48,8 @@ class SuiteResults:
 
     needs_reports: bool
     asks_to_resume: bool = False
+    needs_analytics: bool = True
+    """Whether the reports get the anomalies and the moved metrics, which take seconds for each task."""
     view: "SuiteRunView | None" = None
     tasks: "dict[str, TaskView]" = field(default_factory=dict)
     """The finished tasks by their IDs, including restarts and attempts that were repeated."""
@@ -125,6 +138,26 @@ class SuiteWatcher:
                     await asyncio.sleep(self._poll_seconds)
                     await self.refresh()
 
+    async def fetch_stored_results(self, *, is_matrix: bool) -> None:
+        """Fetch the results of a run or of a standing matrix for a reader who is waiting, so without analytics.
+
+        One request gets all reports, each with its task. Those that the peer could not collect in time follow singly.
+        """
+        results = self._results
+        results.needs_analytics = False
+        if results.needs_reports:
+            client = self._client
+            # A peer may run an earlier release, and the size of a response is limited.
+            with contextlib.suppress(RaftchaosError, msgspec.DecodeError):
+                if is_matrix:
+                    text = await client.suite_report(self.view.suite, "json")
+                else:
+                    text = await client.suite_run_report(self.view.id, "json")
+                for report in msgspec.json.decode(text, type=_ReportFile).reports:
+                    results.reports[report.task.id] = report
+                    results.tasks[report.task.id] = report.task
+        await self.fetch_results()
+
     async def fetch_results(self) -> None:
         """Fetch the finished tasks and the reports that are still missing. A failure is only noted."""
         results = self._results
@@ -133,14 +166,18 @@ class SuiteWatcher:
         unconfirmed_ids = [task.id for task in results.tasks.values() if task.unconfirmed_faults]
         missing_ids = [task_id for task_id in (*results.own_ids, *restart_ids) if task_id not in results.tasks]
         try:
-            for task_id in (*unconfirmed_ids, *await self._still_kept(missing_ids)):
-                with contextlib.suppress(NotFound):  # The task is no longer in the history.
-                    results.tasks[task_id] = await self._client.task(task_id)
+            task_ids = (*unconfirmed_ids, *await self._still_kept(missing_ids))
+            for batch in batched(task_ids, _CONCURRENT_READS, strict=False):
+                await asyncio.gather(*map(self._fetch_task, batch))
             await asyncio.gather(*self._report_fetches.values())
             for task_id in await self._still_kept(self._lacking_reports(results.result_ids)):
                 await self._fetch_report(task_id)
         except RaftchaosError as error:
             print_note(sanitize(f"note: the details of some tasks are missing: {error}"))
+
+    async def _fetch_task(self, task_id: str) -> None:
+        with contextlib.suppress(NotFound):  # The task is no longer in the history.
+            self._results.tasks[task_id] = await self._client.task(task_id)
 
     async def _still_kept(self, task_ids: Sequence[str]) -> Sequence[str]:
         """Leave out the tasks that the history has dropped, if listing it takes fewer requests than asking for each."""
@@ -217,4 +254,6 @@ class SuiteWatcher:
     async def _fetch_report(self, task_id: str) -> None:
         async with self._report_lock:
             with contextlib.suppress(NotFound):
-                self._results.reports[task_id] = await self._client.report(task_id, moved_metrics=False)
+                self._results.reports[task_id] = await self._client.report(
+                    task_id, anomalies=self._results.needs_analytics, moved_metrics=False
+                )
