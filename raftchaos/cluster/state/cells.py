@@ -72,7 +72,7 @@ class CellHistory(Record, frozen=True, array_like=True):
     judgment: Annotated[bytes, Meta(max_length=MAX_JUDGED_CELL_BYTES)] | None = None
     """The judgment of the `standing` result without its grounds, in the encoding of `suites.judging`."""
     duration_ms: Count | None = None
-    """How long the task of the latest conclusive result took."""
+    """How long the cell took in its latest turn, with its restarts and its repetition."""
     source_digest: _Text | None = None
     """The `CellDefinition.source_digest` of the latest conclusive result that a suite has got."""
     usual_figures: _PastFigures = ()
@@ -163,6 +163,10 @@ class StoredCell(Record, frozen=True, array_like=True):
         """The identity of the cell."""
         cell = self.definition
         return self.experiment, self.environment, self.namespace, cell.service, cell.dependency, cell.fault
+
+    def is_edited_in(self, definition: CellDefinition) -> bool:
+        """Return whether a definition is of another version of the experiment. A single file's task has no digest."""
+        return (self.definition.source_digest or self.history.source_digest) not in (None, definition.source_digest)
 
     @property
     def awaits_result(self) -> bool:

@@ -124,6 +124,11 @@ class FinishedTask(Record, frozen=True, omit_defaults=True):
     independence: Independence | None = None
 
     @property
+    def has_injected(self) -> bool:
+        """Whether the task has got past its baseline. A redirect begins before that."""
+        return bool(self.recovery_started_ms) or any(run.granted_ms and not run.id.is_redirect for run in self.runs)
+
+    @property
     def nodes_omitted(self) -> int:
         """The number of nodes that `nodes` leaves out to save space."""
         return self.target_count - len(self.nodes)

@@ -46,27 +46,27 @@ def add_result(
         version = None if summary is None else summary.experiment_version
         history, weakening = compare_figures(history, judged.judgment, version, result.ended_ms)
         judged = replace(judged, judgment=replace(judged.judgment, weakening=weakening))
-    return RecordedResult(_with_result(history, cell, summary, judged, result, is_conclusive=is_conclusive), judged)
+    if summary is not None and (is_conclusive or _has_taken_its_time(summary)):
+        history = _with_duration(history, cell, summary)
+    return RecordedResult(_with_result(history, cell, judged, result, is_conclusive=is_conclusive), judged)
 
 
-def amend_result(cell: StoredCell, summary: FinishedTask | None, judged: JudgedCell) -> CellHistory:
+def amend_result(
+    cell: StoredCell, summary: FinishedTask | None, judged: JudgedCell, restart: FinishedTask | None = None
+) -> CellHistory:
     """Return the history of a cell whose latest result a restart has completed. It still counts as one result."""
     history = cell.history
+    if restart is not None and history.duration_ms is not None:
+        history = replace(history, duration_ms=history.duration_ms + _duration_ms(restart))
     assert history.latest is not None
     result = _result_of(cell, summary, judged.judgment, history.latest.ended_ms)
     if history.conclusive is not None and history.conclusive.task == result.task:
         history = replace(history, conclusive=history.previous)
-    return _with_result(history, cell, summary, judged, result, is_conclusive=judged.judgment.is_conclusive)
+    return _with_result(history, cell, judged, result, is_conclusive=judged.judgment.is_conclusive)
 
 
 def _with_result(
-    history: CellHistory,
-    cell: StoredCell,
-    summary: FinishedTask | None,
-    judged: JudgedCell | None,
-    result: CellResult,
-    *,
-    is_conclusive: bool,
+    history: CellHistory, cell: StoredCell, judged: JudgedCell | None, result: CellResult, *, is_conclusive: bool
 ) -> CellHistory:
     history = history.after(result, is_conclusive=is_conclusive)
     if history.standing is result:
@@ -76,10 +76,27 @@ def _with_result(
             judgment=None if judged is None else encode_standing_judgment(judged.judgment),
             grounds=encode_grounds(judged.grounds) if is_failure and judged and judged.grounds else None,
         )
-    if is_conclusive and summary is not None:
-        source_digest = cell.definition.source_digest or history.source_digest
-        history = replace(history, duration_ms=_duration_ms(summary), source_digest=source_digest)
+    if is_conclusive:
+        history = replace(history, source_digest=cell.definition.source_digest or history.source_digest)
     return history
+
+
+def _has_taken_its_time(summary: FinishedTask) -> bool:
+    """Return whether a task has injected its faults, and nobody has stopped it."""
+    return summary.has_injected and summary.status not in (TaskStatus.CANCELLED, TaskStatus.HALTED)
+
+
+def _with_duration(history: CellHistory, cell: StoredCell, summary: FinishedTask) -> CellHistory:
+    """Return the history with the time of a further task. A repetition adds to that of the first attempt."""
+    run_started_ms = cell.definition.run_started_ms
+    is_repetition = (
+        summary.independence is not None  # Only the task of a suite run has that.
+        and history.latest is not None
+        and run_started_ms is not None
+        and history.latest.ended_ms >= run_started_ms
+    )
+    earlier_ms = (history.duration_ms or 0) if is_repetition else 0
+    return replace(history, duration_ms=earlier_ms + _duration_ms(summary))
 
 
 def _result_of(

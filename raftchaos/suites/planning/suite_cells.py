@@ -11,6 +11,7 @@ from typing import Any, Final, NamedTuple
 
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.cells import CellKey, StoredCell, cell_key
 from raftchaos.cluster.state.seen_services import SeenServices
 from raftchaos.common import limits
 from raftchaos.common.schema.errors import Origin, Problems
@@ -98,6 +99,16 @@ def suite_cells(suite: ResolvedSuite, seen: SeenServices, environments: Mapping[
             planned.append(cell)
     accepted = Selectors(suite.plan.accepted, system)
     return [_completed(cell, accepted, exclusions, system) for cell in (*planned, *handwritten)]
+
+
+def with_past_duration(cell: SuiteCell, stored_cells: Mapping[CellKey, StoredCell]) -> SuiteCell:
+    """Return a cell whose estimate is the time that it has last taken, unless it has never run as it is now."""
+    if cell.definition is None:
+        return cell
+    stored = stored_cells.get(cell_key(cell.name, cell.environment, cell.namespace, cell.definition))
+    if stored is None or stored.history.duration_ms is None or stored.is_edited_in(cell.definition):
+        return cell
+    return cell._replace(estimated_seconds=round(stored.history.duration_ms / 1000))
 
 
 def service_plans(plan: SuitePlan, system: SeenSystem, environments: Mapping[str, str]) -> Iterator[ServicePlan]:

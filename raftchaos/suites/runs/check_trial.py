@@ -13,7 +13,7 @@ from msgspec.structs import astuple
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.damage import short_name
 from raftchaos.cluster.state.suite_runs import EntryResult, SuiteRun
-from raftchaos.cluster.state.task_summary import FinishedTask, decode_summary
+from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.common import limits
 from raftchaos.common.text import shorten_message
 from raftchaos.experiments.reasons import observations, steady_state
@@ -49,7 +49,7 @@ def with_trial(state: ClusterState, run: SuiteRun, result: EntryResult) -> Entry
     if not checks or result.task not in state.finished_tasks or _has_passed_trial(state, run):
         return result
     summary = decode_summary(state.finished_tasks[result.task])
-    if _has_injected(summary) or summary.explanation.category not in _BASELINE_CATEGORIES:
+    if summary.has_injected or summary.explanation.category not in _BASELINE_CATEGORIES:
         return result
     names = {check_name(number, check) for number, check in enumerate(checks, 1)}
     names |= {prefixed(HANG_LABEL, name) for name in names}
@@ -93,13 +93,8 @@ def _has_passed_trial(state: ClusterState, run: SuiteRun) -> bool:
     """Return whether a run may have injected a fault, for which its checks must have worked."""
     tasks = (result.task for result in _own_results(run) if result.failed_check is None)
     return any(
-        task not in state.finished_tasks or _has_injected(decode_summary(state.finished_tasks[task])) for task in tasks
+        task not in state.finished_tasks or decode_summary(state.finished_tasks[task]).has_injected for task in tasks
     )
-
-
-def _has_injected(summary: FinishedTask) -> bool:
-    """Return whether a task has got past its baseline. A redirect begins before that."""
-    return bool(summary.recovery_started_ms) or any(run.granted_ms and not run.id.is_redirect for run in summary.runs)
 
 
 def _may_be_earlier_damage(state: ClusterState, run: SuiteRun) -> bool:

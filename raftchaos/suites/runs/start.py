@@ -50,8 +50,7 @@ class HistoryReader:
             return EntryHistory(expected_ms=estimated_ms)
         past = stored.history
         last_turn = self._last_turn(stored, stored.history.latest)
-        # The task of a schedule or of a single file has no digest.
-        is_edited = (stored.definition.source_digest or past.source_digest) not in (None, entry.cell.source_digest)
+        is_edited = stored.is_edited_in(entry.cell)
         expected_ms = estimated_ms if is_edited or past.duration_ms is None else past.duration_ms
         if self._window_ms is not None:  # A cell that once took longer than the window must get another turn.
             expected_ms = min(expected_ms, max(estimated_ms, self._window_ms - WINDOW_MARGIN_MS - _BEGINNING_MS))
