@@ -175,7 +175,7 @@ def test_a_detached_run_says_for_which_run_it_waits() -> None:
     cluster = SuiteCluster()
     cluster.begin(suite_of("shop-db-slow"))
     cluster.begin(suite_of("shop-db-down", name="second"), "second-1")
-    notice = f"Waiting for the run {RUN}, since only one suite runs at a time."
+    notice = f"Waiting for the run {RUN}, whose faults may reach the same services."
     assert notice in submission_parts(cluster.view("second-1"))
     assert not any("Waiting" in line for line in submission_parts(cluster.view(RUN)))
 
