@@ -201,7 +201,7 @@ def show_(name: str, reports: tuple[Path, ...], document: bool, peers: str, outp
             run = (await _find_runs(client, name)).runs[0]
             view = await client.suite_run(name) if run.id == name else await client.suite_matrix(name)
             if view is not None:
-                await SuiteWatcher(client, view, results).fetch_results()
+                await SuiteWatcher(client, view, results).fetch_stored_results(is_matrix=run.id != name)
         return suite
 
     suite = call_peer(peers, fetch)

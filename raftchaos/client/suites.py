@@ -27,6 +27,8 @@ lazy from raftchaos.faults.spec.traffic_access import Consent
 
 # The methods import these when they are called, because `status` and `halt` need none of them and must start quickly.
 
+_MAX_REPORT_BYTES: Final = 128 * 1024 * 1024
+"""Enough for the JSON of all tasks that a cluster keeps."""
 _REPORT_TIMEOUT_SECONDS: Final = 60.0
 """A peer may collect the details of the tasks for 15 s, and then has to render them."""
 _PLAN_TIMEOUT_SECONDS: Final = 20.0
@@ -208,7 +210,7 @@ class SuiteCalls(ClientBase):
     async def _get_report(self, path: str, form: str) -> str:
         query = {"format": form, "atLeast": str(self._transport.highest_seen_index)}
         text: str = await self._transport.call(
-            ApiRequest("GET", PREFIX + path, query, text=True),
+            ApiRequest("GET", PREFIX + path, query, text=True, max_bytes=_MAX_REPORT_BYTES, accepts_gzip=True),
             attempt_timeout=_REPORT_TIMEOUT_SECONDS,
             timeout=_REPORT_TIMEOUT_SECONDS,
         )

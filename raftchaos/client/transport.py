@@ -9,8 +9,9 @@ The transport distinguishes a request that certainly had no effect (`NotSentErro
 import asyncio
 import os
 import time
+import zlib
 from collections.abc import AsyncGenerator, Iterable, Iterator, Mapping
-from contextlib import AsyncExitStack, contextmanager
+from contextlib import AsyncExitStack, contextmanager, suppress
 from typing import Any
 from urllib.parse import urlencode
 
@@ -75,6 +76,8 @@ class ApiRequest(Struct, frozen=True):
     """
     max_bytes: int = MAX_RESPONSE_BYTES
     """The size limit of the response body."""
+    accepts_gzip: bool = False
+    """Whether the peer may compress the response, which is worth its time only for a large one."""
 
 
 class RelayedResponse(Struct, frozen=True):
@@ -211,12 +214,16 @@ class Transport:
             deadline = asyncio.get_running_loop().time() + timeout
             if request.body is not None:
                 headers = {**headers, "Content-Type": "application/json"}
+            if request.accepts_gzip:
+                headers = {**headers, "Accept-Encoding": "gzip"}
             async with (
                 self._pool.connection(endpoint, min(CONNECT_TIMEOUT_SECONDS, timeout)) as connection,
                 asyncio.timeout_at(deadline),
             ):
                 status, data = await connection.fetch(request.method, target, headers, request.body, request.max_bytes)
                 headers = connection.headers
+        if request.accepts_gzip and headers.get("content-encoding") == "gzip":
+            data = _decompress(address, data, request.max_bytes)
         if status >= 300:  # Peers send no HTTP redirects, so a 3xx status is an error too.
             raise _error_from_response(address, status, data)
         if request.relayed:
@@ -324,6 +331,15 @@ def _describe_error(error: BaseException) -> str:
         # asyncio's own message is obscure: "Connect call failed ('127.0.0.1', 1)".
         return os.strerror(error_number)
     return getattr(error, "strerror", None) or str(error) or type(error).__name__
+
+
+def _decompress(address: str, data: bytes, max_bytes: int) -> bytes:
+    decompressor = zlib.decompressobj(wbits=16 + zlib.MAX_WBITS)  # The 16 stands for the header of gzip.
+    with suppress(zlib.error):
+        body = decompressor.decompress(data, max_bytes)
+        if decompressor.eof:
+            return body
+    raise Unreachable(f"the response of {address} is damaged, or longer than {max_bytes} bytes")
 
 
 def _decode_json(address: str, data: bytes, request: ApiRequest) -> Any:

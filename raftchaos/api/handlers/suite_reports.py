@@ -66,7 +66,9 @@ async def _report_response(
     reports = await _collect_reports(context, state, view)
     text = await WORKER_THREAD_BUDGET.run_in_thread(caller_queue_class(), render_suite_run, view, form, reports)
     headers = {**PAGE_HEADERS, "Content-Disposition": f'attachment; filename="{file_stem}{FORMATS[form]}"'}
-    return web.Response(text=text, content_type=_CONTENT_TYPES[form], headers=headers)
+    response = web.Response(text=text, content_type=_CONTENT_TYPES[form], headers=headers)
+    response.enable_compression()  # If the client accepts it. A report shrinks to a tenth or less.
+    return response
 
 
 async def _collect_reports(context: Context, state: ClusterState, view: SuiteRunView) -> list[TaskReport]:
