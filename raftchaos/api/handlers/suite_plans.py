@@ -199,7 +199,7 @@ async def _check_objectives(context: Context, suite: ResolvedSuite, cells: Seque
 
 def _plan_view(state: ClusterState, suite: ResolvedSuite, now_ms: int, cell_name: str | None) -> SuitePlanView:
     environments = environments_of(state.nodes.values())
-    return plan_view(suite, state.seen_services, environments, now_ms, cell_name, _saved_suites(state))
+    return plan_view(suite, state.seen_services, environments, now_ms, cell_name, _saved_suites(state), state.cells)
 
 
 def _saved_suites(state: ClusterState) -> list[ResolvedSuite]:

@@ -9,6 +9,7 @@ from raftchaos.client.messages.suite_plans import (
     SuitePlanView,
     UnknownName,
 )
+from raftchaos.cluster.state.cells import CellKey, StoredCell
 from raftchaos.cluster.state.seen_services import SeenServices
 from raftchaos.cluster.state.suite_runs import WINDOW_MARGIN_MS
 from raftchaos.common.errors import NotFound, UsageError
@@ -23,7 +24,14 @@ from raftchaos.suites.planning.left_out_events import left_out_events
 from raftchaos.suites.planning.plan_check import check_cells
 from raftchaos.suites.planning.selection import Exclusions
 from raftchaos.suites.planning.service_experiments import plan_experiments
-from raftchaos.suites.planning.suite_cells import PlannedSource, SuiteCell, cell_document, service_plans, suite_cells
+from raftchaos.suites.planning.suite_cells import (
+    PlannedSource,
+    SuiteCell,
+    cell_document,
+    service_plans,
+    suite_cells,
+    with_past_duration,
+)
 from raftchaos.suites.planning.workload_events import why_no_replacement
 from raftchaos.verdicts.results.tasks import RefusalView
 
@@ -35,8 +43,12 @@ def plan_view(
     now_ms: int,
     cell_name: str | None = None,
     saved_suites: Sequence[ResolvedSuite] = (),
+    stored_cells: Mapping[CellKey, StoredCell] | None = None,
 ) -> SuitePlanView:
     """Return the plan of a suite, with the experiment of one cell if `cell_name` is given.
+
+    Args:
+        stored_cells: The cluster's cells, whose histories give the estimates.
 
     Raises:
         NotFound: The suite has no cell of that name.
@@ -45,12 +57,13 @@ def plan_view(
     system = SeenSystem(seen).as_named_by(suite.plan)
     exclusions = Exclusions(suite.plan, system)
     cells = suite_cells(suite, seen, environments)
+    timed_cells = [with_past_duration(cell, stored_cells or {}) for cell in cells]
     return SuitePlanView(
         name=suite.name,
-        cells=tuple(map(_planned_cell, cells)),
-        estimated_seconds=sum(cell.estimated_seconds for cell in cells),
+        cells=tuple(map(_planned_cell, timed_cells)),
+        estimated_seconds=sum(cell.estimated_seconds for cell in timed_cells),
         window_seconds=suite.window_seconds,
-        runs_per_pass=_count_runs(cells, suite.window_seconds),
+        runs_per_pass=_count_runs(timed_cells, suite.window_seconds),
         untested=tuple(find_untested(suite, system, now_ms, saved_suites)),
         unknown_names=tuple(find_unknown_names(suite.plan, system)),
         left_out_services=tuple(_left_out_services(suite, cells, system, now_ms)),

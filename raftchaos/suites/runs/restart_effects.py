@@ -54,7 +54,7 @@ def restart_outcome(state: ClusterState, run: SuiteRun) -> RestartOutcome | None
     judgment = _amended_judgment(judged.judgment, service, effect, can_blame=entry.attempts > 0)
     result = replace(result, is_conclusive=judgment.is_conclusive)
     with_cell = replace(result, judged_cell=encode_judgment(judgment))
-    amendment = _amendment(state, entry, result.task, replace(judged, judgment=judgment))
+    amendment = _amendment(state, entry, result.task, replace(judged, judgment=judgment), summary)
     return RestartOutcome(effect, with_cell if len(pack(with_cell)) <= MAX_RESULT_BYTES else result, amendment)
 
 
@@ -111,11 +111,13 @@ def _amended_judgment(judgment: CellJudgment, service: str, effect: RestartEffec
     return amended if service == judgment.blamed_service else judgment
 
 
-def _amendment(state: ClusterState, entry: SuiteEntry, task: str, judged: JudgedCell) -> CellAmendment | None:
+def _amendment(
+    state: ClusterState, entry: SuiteEntry, task: str, judged: JudgedCell, restart: FinishedTask
+) -> CellAmendment | None:
     encoded = encode_cell(judged)
     if encoded is None:
         return None
     stored = stored_cell(state, entry)
     if stored is None or stored.task != task or stored.awaits_result:
         return CellAmendment(task, encoded, history=None)
-    return CellAmendment(task, encoded, amend_result(stored, _summary(state, task), judged))
+    return CellAmendment(task, encoded, amend_result(stored, _summary(state, task), judged, restart))

@@ -1,0 +1,34 @@
+"""Tests of the time that a suite's plan expects, before its first run and afterwards."""
+
+import pytest
+
+from raftchaos.cluster.state.task_summary import decode_summary
+from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.suites.report.plan_view import plan_view
+from tests.support.core.suite_cluster import BREAKS, DISTURBED, SuiteCluster, planned_suite, system_of
+
+SHOP = {"shop": ["db"]}
+
+
+def estimate(cluster: SuiteCluster, suite: ResolvedSuite) -> float:
+    state = cluster.state
+    return plan_view(suite, state.seen_services, {}, cluster.now_ms, stored_cells=state.cells).estimated_seconds
+
+
+def test_the_estimate_is_what_the_last_run_took_with_its_restarts_and_repetitions() -> None:
+    cluster = SuiteCluster()
+    cluster.service_map = system_of(SHOP)
+    cluster.planned_seconds = 10
+    suite = planned_suite(SHOP, allow=["restartService"])
+    first_estimate = estimate(cluster, suite)
+    for run_id in ("first", "second"):
+        cluster.script |= {"shop-db-slow": [DISTURBED, DISTURBED], "shop-db-down": [BREAKS]}
+        cluster.complete(suite, run_id)
+        assert cluster.started.count("shop-db-slow") == 2
+        assert "restart-shop" in cluster.started
+        summaries = map(decode_summary, list(cluster.state.finished_tasks.values())[-len(cluster.started) :])
+        task_seconds = sum(summary.ended_ms - summary.submitted_ms for summary in summaries) / 1000
+        assert estimate(cluster, suite) == pytest.approx(task_seconds, abs=1)
+    assert first_estimate > 2 * task_seconds
+    longer_outage = planned_suite(SHOP, allow=["restartService"], outageSeconds=600)
+    assert estimate(cluster, longer_outage) > 600, "the history of an edited cell is no guide"
