@@ -27,13 +27,13 @@ from raftchaos.cli.init.watch import WATCH_HINT, Watch, watch_seconds, watch_sys
 from raftchaos.cli.peers.connection import call_peer
 from raftchaos.cli.remembered_options import Options
 from raftchaos.cli.tasks.slow_nodes import print_pause
-from raftchaos.cli.tasks.suite_dry_runs import DryRuns, try_cells
+from raftchaos.cli.tasks.suite_dry_runs import DryRuns, try_documents
 from raftchaos.client.messages.suite_plans import PlannedCell, SuitePlanView
 from raftchaos.common.errors import Conflict, NotFound, UsageError
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.text import format_names, join_names
 from raftchaos.experiments.spec.checks import MAX_CHECKS
-from raftchaos.experiments.suites import SystemPart
+from raftchaos.experiments.suites import ResolvedSuite, SystemPart
 from raftchaos.onboarding.credentials import write_secrets
 from raftchaos.onboarding.http_request import Json
 from raftchaos.probes.catalog.http_requests import SECRET_KEY
@@ -46,8 +46,7 @@ from raftchaos.suites.planning.instances import find_instance_parameters
 from raftchaos.suites.planning.plan_check import check_settings
 from raftchaos.suites.planning.saved_difference import find_deleted, find_withdrawn
 from raftchaos.suites.planning.service_plan import ServicePlan
-from raftchaos.suites.planning.suite_cells import service_plans
-from raftchaos.suites.planning.suite_document import member_documents, with_contents
+from raftchaos.suites.planning.suite_cells import cell_document, service_plans, suite_cells
 from raftchaos.suites.planning.suite_file import SuiteFile, add_items, as_list, section
 from raftchaos.suites.planning.unread_fronts import find_unread_fronts
 from raftchaos.suites.report.plan_view import plan_view
@@ -113,7 +112,7 @@ def init_all(folder: Path, typed: Options, *, password_stdin: bool, peers: str, 
         spec=file.spec,
         converted=converted,
         unlisted=unlisted,
-        dry_runs=try_suite(file, view, peers),
+        dry_runs=try_suite(suite, watch, view, peers),
         namespace=namespace,
     )
     show_result(result, watch, output)
@@ -122,10 +121,14 @@ def init_all(folder: Path, typed: Options, *, password_stdin: bool, peers: str, 
         raise _still_saved(result, withdrawn)
 
 
-def try_suite(file: SuiteFile, view: SuitePlanView, peers: str) -> DryRuns:
+def try_suite(suite: ResolvedSuite, watch: Watch, view: SuitePlanView, peers: str) -> DryRuns:
     """Ask the nodes whether they would run the cells of a suite."""
-    document = with_contents(file.document, member_documents(file.documents), None)
-    return call_peer(peers, lambda client: try_cells(client, document, view))
+    cells = {cell.name: cell for cell in suite_cells(suite, watch.system.services, watch.environments)}
+
+    async def document_of(name: str) -> Json | None:
+        return cell_document(cells[name])
+
+    return call_peer(peers, lambda client: try_documents(client, document_of, view))
 
 
 def _start_from_saved(file: SuiteFile, saved: Mapping[str, Json]) -> None:

@@ -7,7 +7,7 @@ on the restarted service.
 
 import asyncio
 from collections import Counter, deque
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Mapping, Sequence
 from typing import Any, Final, NamedTuple
 
 from raftchaos.client.api_client import Client
@@ -17,6 +17,7 @@ from raftchaos.common.errors import NodeTooSlow, RaftchaosError, Refused
 from raftchaos.common.text import format_names
 from raftchaos.experiments.suite_plan import CellEvent
 from raftchaos.faults.results.service_map import ServiceMap
+from raftchaos.onboarding.http_request import Json
 from raftchaos.suites.report.refusal_text import advise_on_refusal
 from raftchaos.verdicts.results.tasks import RefusalView
 
@@ -26,6 +27,9 @@ _MAX_REFUSED_SAMPLES: Final = 6
 """More refusals would fill the screen, and each costs further dry runs. The rest shows once these are dealt with."""
 _MAX_SERVICES: Final = 6
 """Up to this number of services, there is time to try each event on each of them."""
+
+type DocumentSource = Callable[[str], Awaitable[Json | None]]
+"""Returns the experiment of the planned cell with a name."""
 
 
 class RefusedCells(NamedTuple):
@@ -69,6 +73,15 @@ def describe_dry_runs(dry_runs: DryRuns, plan: SuitePlanView) -> list[str]:
 
 async def try_cells(client: Client, suite: str | Mapping[str, Any], plan: SuitePlanView) -> DryRuns:
     """Make a dry run of each kind of planned cell in the plan of a saved suite or of a document."""
+
+    async def ask_peer(cell: str) -> Json | None:
+        return (await client.plan_suite(suite, cell=cell)).cell_document
+
+    return await try_documents(client, ask_peer, plan)
+
+
+async def try_documents(client: Client, document_of: DocumentSource, plan: SuitePlanView) -> DryRuns:
+    """Do the same with the caller's own experiments. A peer would plan the whole suite again for each of them."""
     cells = [cell for cell in plan.cells if _needs_dry_run(cell)]
     if not cells or plan.refusal is not None:
         return DryRuns()
@@ -80,7 +93,7 @@ async def try_cells(client: Client, suite: str | Mapping[str, Any], plan: SuiteP
             kinds = deque(_sort_into_kinds(cells, await client.discover(0)))
             refused_samples = 0
             while kinds and refused_samples < _MAX_REFUSED_SAMPLES:
-                found, untried = await _try_kind(client, suite, kinds.popleft())
+                found, untried = await _try_kind(client, document_of, kinds.popleft())
                 refused_samples += bool(found)
                 kinds.extend([untried] if untried else [])
                 for cell, refusal in found:
@@ -129,27 +142,27 @@ def _service_of(cell: PlannedCell) -> str:
 
 
 async def _try_kind(
-    client: Client, suite: str | Mapping[str, Any], cells: Sequence[PlannedCell]
+    client: Client, document_of: DocumentSource, cells: Sequence[PlannedCell]
 ) -> tuple[list[tuple[PlannedCell, RefusalView]], list[PlannedCell]]:
     """Return the refused cells of a kind, and those about which its first cell has said nothing.
 
     All are accepted if the first is. All are refused if those of two services are, for the same reason.
     """
     first = cells[0]
-    refusal = await _dry_run(client, suite, first)
+    refusal = await _dry_run(client, document_of, first)
     if refusal is None:
         return [], []
     foreign = [cell for cell in cells if _service_of(cell) != _service_of(first)]
-    if foreign and await _dry_run(client, suite, foreign[-1]) == refusal:
+    if foreign and await _dry_run(client, document_of, foreign[-1]) == refusal:
         return [(cell, refusal) for cell in cells], []
     siblings = [cell for cell in cells[1:] if _service_of(cell) == _service_of(first)]
-    refused = [(cell, own) for cell in siblings if (own := await _dry_run(client, suite, cell)) is not None]
+    refused = [(cell, own) for cell in siblings if (own := await _dry_run(client, document_of, cell)) is not None]
     return [(first, refusal), *refused], foreign
 
 
-async def _dry_run(client: Client, suite: str | Mapping[str, Any], cell: PlannedCell) -> RefusalView | None:
+async def _dry_run(client: Client, document_of: DocumentSource, cell: PlannedCell) -> RefusalView | None:
     """Return why a cell would be refused, if it would. Raises `Refused` if the reason says nothing about the cell."""
-    document = (await client.plan_suite(suite, cell=cell.experiment)).cell_document
+    document = await document_of(cell.experiment)
     assert document is not None
 
     async def preview() -> RefusalView | None:
