@@ -10,6 +10,7 @@ import pytest
 from raftchaos.experiments.cells import CellPosition, FaultKind
 from tests.support.console import (
     ConsoleLinkFactory,
+    check_fit,
     check_layout,
     finished_suite_run,
     go_to,
@@ -183,6 +184,7 @@ async def test_a_halted_run_is_continued(
     first = await finished_suite_run(peer, "first")
     await browser.sees("An admin has to end the halt first")
     assert await browser.value("document.querySelector('.verdict .state').innerText") == "halted"
+    await check_fit(browser)
     await browser.click("Resume…")
     await browser.click("Resume")
     await browser.click("Continue the run…")
@@ -195,6 +197,35 @@ async def test_a_halted_run_is_continued(
     await browser.sees("A halt has ended it")
     await browser.sees("Open the suite")
     assert not await browser.value("document.querySelectorAll('.continuation').length")
+
+
+async def test_a_run_goes_on_once_its_broken_service_is_repaired(
+    cluster: Cluster, shop: Shop, browser: Browser, link: ConsoleLinkFactory
+) -> None:
+    await asyncio.to_thread(shop.start, 1)
+    peer = cluster["node-1"]
+    document = suite(shop, is_weak=False)
+    del document["spec"]["known"]
+    breaker, blocked = document["spec"]["experiments"]
+    breaker["spec"]["recoveryTimeoutSeconds"] = 10
+    blocked["metadata"]["annotations"] = CellPosition("basket", "prices", FaultKind.DOWN).to_annotations()
+    await browser.open(link(cluster))
+    peer.post("/api/v1/suites", {"document": document}, 60)
+    peer.post("/api/v1/suites/weekly/start", {"id": "first"}, 60)
+    await asyncio.to_thread(wait_until, peer.injected_faults, 120, "the fault is active")
+    shop.upstream.status = 503
+    first = await finished_suite_run(peer, "first")
+    assert [cell.get("blockedBy") for cell in first["cells"]] == [None, "basket"]
+    shop.upstream.status = 200
+
+    await go_to(browser, "services/runs/first")
+    await toggle(browser, "basket works again")
+    await check_fit(browser)
+    await browser.click("Continue the run…")
+    await browser.click("Continue it")
+    second = await finished_suite_run(peer, await opened_run(browser, other_than="first"))
+    assert [cell["verdict"] for cell in second["cells"]] == ["failed", "passed"]
+    assert second["cells"][0]["task"] == first["cells"][0]["task"]
 
 
 async def test_the_overview_shows_a_service_that_was_left_broken(

@@ -14,6 +14,8 @@ const widthOfValueAxis = (labels) =>
 const MAX_VALUES = { "%": 100, ratio: 1 };
 // An arrow key crosses a chart in at most this many steps.
 const KEYBOARD_STEPS = 60;
+// Steady bars would otherwise hide the shading behind them.
+const HEADROOM = 1.3;
 const SECONDS_PER_DAY = 86_400;
 // In console.css, .track and the slider leave the same space on their right.
 const VALUE_AXIS_PX = 44;
@@ -179,7 +181,7 @@ function plotOptions(container, latestProps, { showTimeAxis, height, bands, fitT
     cursor: { y: false, drag: { x: false, y: false }, points: isStacked ? { show: false } : { size: 6 } },
     scales: {
       x: { range: () => [latestProps.current.from, latestProps.current.to] },
-      y: fitToValues ? {} : { range: (plot, min, max) => [0, Math.max(max, 1) * 1.08] },
+      y: fitToValues ? {} : { range: (plot, min, max) => [0, Math.max(max, 1) * HEADROOM] },
     },
     bands: bands.map((pair) => ({ series: pair.map((position) => position + 1), fill: colour("band") })),
     series: [{}, ...(isStacked ? lines.toReversed().map(barSeries) : lines.map(lineSeries))],

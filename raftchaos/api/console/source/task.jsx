@@ -77,7 +77,6 @@ function ExperimentResults({ task, report, problem, hasBegun }) {
   return (
     <>
       {report?.diagnoses?.length > 0 && <Diagnoses diagnoses={report.diagnoses} />}
-      {report && <Clients report={report} />}
       <Card title="What happened when" class="timeline">
         {report ? (
           <Timeline task={task} report={report} />
@@ -87,6 +86,7 @@ function ExperimentResults({ task, report, problem, hasBegun }) {
           <p class="none">No fault has begun yet.</p>
         )}
       </Card>
+      {report && <Clients report={report} />}
       {report?.probes.length > 0 && <Probes report={report} ended={hasEnded(task)} />}
       {report && <Dependencies report={report} />}
       {hasEnded(task) && <MovedMetrics task={task} />}
