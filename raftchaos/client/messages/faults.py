@@ -3,11 +3,14 @@
 A clustered upstream *announces* the addresses of further servers to its clients.
 """
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Annotated, Any
 
 from msgspec import Meta
 
 from raftchaos.common import limits
+from raftchaos.common.errors import UsageError
 from raftchaos.common.network.address import parse_address, parse_port_range, parse_service
 from raftchaos.common.schema.api_body import END_OF_TEXT, Address, ApiObject, ApiRequestBody, ApiResponse
 from raftchaos.faults.results.observed_faults import ObservedFault
@@ -106,10 +109,23 @@ class ProxyBody(ApiRequestBody, frozen=True):
     cluster: Annotated[str, Meta(max_length=300, description="HOST:FIRST-LAST")] = ""
 
     def __post_init__(self) -> None:
-        parse_address(self.listen, what="the field 'listen'", any_port=True)
-        parse_service(self.upstream, what="the field 'upstream'")
+        with _checking("listen") as what:
+            parse_address(self.listen, what=what, any_port=True)
+        with _checking("upstream") as what:
+            parse_service(self.upstream, what=what)
         if self.cluster:
-            parse_port_range(self.cluster, what="the field 'cluster'")
+            with _checking("cluster") as what:
+                parse_port_range(self.cluster, what=what)
+
+
+@contextmanager
+def _checking(field_name: str) -> Iterator[str]:
+    """Yield the words for a field, and name it in the details of an error, so that a form can show that there."""
+    try:
+        yield f"the field {field_name!r}"
+    except UsageError as error:
+        error.details["field"] = field_name
+        raise
 
 
 class ProxyView(ApiResponse, frozen=True):

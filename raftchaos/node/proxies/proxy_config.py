@@ -4,8 +4,7 @@ A *clustered* upstream, such as Kafka, has several servers and needs one extra p
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
@@ -159,21 +158,18 @@ def validate_proxy(config: ProxyConfig) -> None:
     listen = config.listen
     upstream = config.upstream
     tls_settings = config.tls_files
-    with _about_field("cluster"):
-        server_proxies = config.server_proxies
-    with _about_field("name"):
-        for name in (config.name, *server_proxies):
-            if not is_proxy_name(name):
-                raise UsageError(f"found the proxy name {name[:80]!r}, expected {PROXY_NAME_RULE}")
+    for name in (config.name, *config.server_proxies):
+        if not is_proxy_name(name):
+            raise UsageError(
+                f"found the proxy name {name[:80]!r}, expected {PROXY_NAME_RULE}", details={"field": "name"}
+            )
     if config.cluster and tls_settings.certificate == AUTO_CERTIFICATE:
         raise UsageError(
             f"a cluster needs a certificate file instead of {AUTO_CERTIFICATE}, "
             "because its servers have different names"
         )
-    with _about_field("listen"):
-        listen_host, listen_port = parse_address(listen, any_port=True)
-    with _about_field("upstream"):
-        upstream_host, upstream_port, uses_https = parse_service(upstream)
+    listen_host, listen_port = parse_address(listen, any_port=True)
+    upstream_host, upstream_port, uses_https = parse_service(upstream)
     canonical_listen_host = _LOOPBACK_ALIASES.get(listen_host, listen_host)
     canonical_upstream_host = _LOOPBACK_ALIASES.get(upstream_host, upstream_host)
     if listen_port == upstream_port and canonical_listen_host == canonical_upstream_host:
@@ -202,16 +198,6 @@ def validate_proxy(config: ProxyConfig) -> None:
         check_upstream_tls_files(tls_settings.ca, tls_settings.client_certificate)
     elif tls_settings.ca or tls_settings.client_certificate:
         raise UsageError(f"TLS files were given for the plaintext service {upstream}; use https://{upstream}")
-
-
-@contextmanager
-def _about_field(name: str) -> Iterator[None]:
-    """Name the field of the request in the details of an error, so that a form can show it there."""
-    try:
-        yield
-    except UsageError as error:
-        error.details["field"] = name
-        raise
 
 
 def validate_proxy_names(configs: Iterable[ProxyConfig]) -> None:

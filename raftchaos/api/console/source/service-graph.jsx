@@ -4,7 +4,7 @@ import { describePart } from "./matrix.jsx";
 
 // The sizes of the graph, in pixels. A column is a box and the gap beside it.
 const MAX_COLUMN_WIDTH = 270;
-const MIN_COLUMN_WIDTH = 170;
+const MIN_COLUMN_WIDTH = 150;
 const GAP_SHARE = 0.25;
 const BOX_HEIGHT = 46;
 const ROW_GAP = 22;
