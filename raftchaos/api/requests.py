@@ -120,7 +120,8 @@ def _invalid_body_error(
             msgspec.convert(body[key], field.type)
         except msgspec.ValidationError:
             return UsageError(
-                f"found {format_value(body[key])} in the field {key!r}, expected {_type_description(field.type)}"
+                f"found {format_value(body[key])} in the field {key!r}, expected {_type_description(field.type)}",
+                details={"field": key},
             )
     # Every field is valid here, so the error must come from a duplicate field, which decoding into a dict has hidden.
     return UsageError(f"the body has a duplicate field: {validation_error}")

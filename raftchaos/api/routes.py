@@ -82,7 +82,7 @@ _LIMIT_QUERY: Final = {"limit": f"the maximum number of results, 1 to {limits.MA
 _PAGE_QUERY: Final = {
     **_LIMIT_QUERY,
     "after": "the id of the last task on the previous page",
-    "search": "only tasks that have all these words in their id, name, description, status or verdict",
+    "search": "only tasks that have all these words in their id, name, description, status or outcome",
     **_CONSISTENCY_QUERY,
 }
 _DISCOVERY_QUERY: Final = {
