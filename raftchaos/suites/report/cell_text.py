@@ -5,7 +5,7 @@ from typing import assert_never
 from msgspec.structs import asdict, replace
 
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import AuditCounts, CellFinding, MatrixCell, RestartEffect
+from raftchaos.experiments.cells import AuditCounts, CellFinding, MatrixCell, RestartEffect, WeaknessCause
 from raftchaos.experiments.reasons.assertions import WritesVerified
 from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, FaultMissedService
 from raftchaos.experiments.reasons.steady_state import FaultsSurvived
@@ -31,9 +31,9 @@ def worded_cell(judged: JudgedCell) -> MatrixCell:
 
 
 def with_words(cell: MatrixCell, grounds: Grounds | None) -> MatrixCell:
-    """Return a cell with the sentences for its grounds, or unchanged if it has none."""
-    if grounds is None:
-        return cell
+    """Return a cell with the sentences for its grounds, or with those that it has."""
+    if grounds is None:  # A cell of 0.5.0 has only its advice to tell the cause.
+        return replace(cell, cause=WeaknessCause.OTHER) if cell.harm and cell.advice else cell
     if cell.restart_effect is RestartEffect.WORK_RETURNED:  # The task's own words only suspect it.
         return replace(cell, explanation=f"{cell.blamed_service} did not resume its work")
     left_out_steps = (reason for reason in grounds.explanation.reasons if isinstance(reason, ErrorsDoNotApply))

@@ -18,7 +18,6 @@ from raftchaos.suites.report.refusal_text import advise_on_refusal
 
 CHANGES_TITLE: Final = "What has changed"
 GAPS_TITLE: Final = "Untested and gone"
-FAILURES_TITLE: Final = "Failures, the most harmful first"
 WEAKNESSES_TITLE: Final = "Weaknesses, the worst for the users first"
 REMARKS_TITLE: Final = "Other tests to look at"
 RESTARTS_TITLE: Final = "Restarts"

@@ -27,7 +27,7 @@ async def test_each_format_is_a_download(
     for form, extension in FORMATS.items():
         async with http.get("/api/v1/suite-runs/run/report", params={"format": form}) as response:
             assert response.headers["Content-Disposition"] == f'attachment; filename="run{extension}"'
-            assert "77 failed" in await response.text()
+            assert "77 of " in await response.text()
     assert await _tasks_with_details(served) == [task]
     with pytest.raises(UsageError, match="html, json, junit, markdown"):
         await served.client.suite_run_report("run", "pdf")

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.experiments.cells import CellFinding, CellOutcome, Harm, MatrixCell, RestartEffect
+from raftchaos.suites.report.cell_text import with_words
 from tests.support.report.suite_runs import NOW_MS, failed, recovered, view_of
 
 STUCK: dict[str, Any] = {"outcome": CellOutcome.NOT_RECOVERED, "finding": CellFinding.STUCK_UNDER_FAULT}
@@ -46,3 +47,8 @@ def test_a_fix_names_only_the_setting_for_what_was_seen(cell: MatrixCell, settin
 def test_only_a_service_that_may_still_be_broken_is_to_be_restarted(cells: list[MatrixCell], step: str | None) -> None:
     (weakness,) = view_of(cells).summary.weaknesses
     assert weakness.urgent_step == step
+
+
+def test_a_cell_of_an_earlier_release_keeps_the_advice_that_it_has_stored() -> None:
+    (weakness,) = view_of([with_words(replace(BROKEN, advice="Handle the error."), None)]).summary.weaknesses
+    assert weakness.fix == "Handle the error."
