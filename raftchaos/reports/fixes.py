@@ -75,8 +75,8 @@ def find_delay(names: str) -> str:
 def resume_work(names: str) -> str:
     """Return the fix for a service that is connected again, but no longer does its work."""
     return (
-        f"Make the loop that takes jobs or messages survive an error from {names}: catch the error, connect again, "
-        "and go on."
+        f"Make the loop that takes jobs or messages start again after each error from {names}. Reconnecting "
+        "alone is not enough."
     )
 
 
