@@ -84,7 +84,7 @@ from raftchaos.suites.planning.service_experiments import (
 from raftchaos.suites.planning.service_plan import READ_ONLY_FAULTS, ServicePlan
 from raftchaos.suites.planning.unread_fronts import find_unread_fronts
 from raftchaos.suites.planning.workload_events import why_no_replacement
-from raftchaos.suites.report.matrix_text import EVENT_LABELS
+from raftchaos.suites.report.labels import EVENT_LABELS
 
 _NO_REPLACEMENT: Final = {
     LeftOut.REPLACEMENT_WITHOUT_CONSENT: "those replace pods. To accept this, add --force --allow replacePods",

@@ -14,7 +14,7 @@ lazy from raftchaos.cli.views.output import TableContent
 lazy from raftchaos.client.messages.suite_plans import LeftOutEvent, PlannedCell, SuitePlanView, UnknownName
 lazy from raftchaos.experiments.suite_plan import CellEvent
 lazy from raftchaos.experiments.suites import SystemPart
-lazy from raftchaos.suites.report.matrix_text import event_label
+lazy from raftchaos.suites.report.labels import event_label
 lazy from raftchaos.suites.report.summary_text import part_name
 
 _MAX_ROWS: Final = 30

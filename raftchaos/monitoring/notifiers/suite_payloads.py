@@ -24,7 +24,7 @@ def describe_run(run: EndedSuiteRun, view: SuiteRunView | None) -> str:
     verdict = summary_text.run_verdict(outcome.exit_code)
     sentences = [
         f"The run {run.id} of the suite {run.suite} has ended, verdict {verdict}.",
-        summary_text.headline(outcome.counts) if view is None else summary_text.run_headline(view),
+        summary_text.describe_counts(outcome.counts) if view is None else summary_text.run_headline(view),
         *summary_text.describe_ending(run.stop_reason, outcome.exit_code),
     ]
     return " ".join(sentences)

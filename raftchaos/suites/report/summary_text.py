@@ -71,7 +71,7 @@ def main_sentence(view: SuiteRunView) -> str:
     if refusal := view.failed_check or _leading_refusal(view):
         return f"No test has run: {refusal}."
     if not _has_own_results(view):
-        return headline(view.counts)
+        return describe_counts(view.counts)
     return _describe_weaknesses(view)
 
 
@@ -132,14 +132,14 @@ def _leading_refusal(view: SuiteRunView) -> str | None:
 
 def describe_totals(view: SuiteRunView) -> str | None:
     """Return the counts of a finished run, unless its `run_headline` has to stand in for them."""
-    return headline(view.counts) if _has_own_results(view) else None
+    return describe_counts(view.counts) if _has_own_results(view) else None
 
 
 def _has_own_results(view: SuiteRunView) -> bool:
     return view.progress is None and bool(view.cells and view.counts.tested and view.counts.applicable)
 
 
-def headline(counts: SuiteCounts) -> str:
+def describe_counts(counts: SuiteCounts) -> str:
     """Return the sentences with the share of a suite's cells that passed, and the numbers of the others."""
     uncounted = _list_counts(
         {

@@ -28,7 +28,7 @@ from raftchaos.suites.planning.dry_runs import DryRunResult, RefusedExperiment
 from raftchaos.suites.planning.experiment_files import signature
 from raftchaos.suites.planning.service_experiments import plan_experiments
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
-from raftchaos.suites.report.matrix_text import EVENT_LABELS
+from raftchaos.suites.report.labels import EVENT_LABELS
 from raftchaos.verdicts.results.tasks import RefusalView
 from tests.support.cli import CliResult
 from tests.support.service_maps import APPLICATION, map_of_links, remembered, watch_of

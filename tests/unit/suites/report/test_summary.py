@@ -31,17 +31,19 @@ def junit_cases(view: SuiteRunView) -> dict[str, str]:
 
 def test_the_share_counts_only_the_cells_that_apply_and_have_a_current_result() -> None:
     assert SUMMARY.passed_share == 17 / 24
-    assert summary_text.headline(WEEKLY_RUN.counts) == (
+    assert summary_text.describe_counts(WEEKLY_RUN.counts) == (
         "17 of 24 tests passed (70\xa0%). 5 failed, 1 failed as accepted, 1 inconclusive. "
         "Not counted: 1 not run, 1 did not apply, 2 gone."
     )
-    assert summary_text.headline(SuiteCounts(passed=9, outdated=3, weaker=1, refreshed=2)) == (
+    assert summary_text.describe_counts(SuiteCounts(passed=9, outdated=3, weaker=1, refreshed=2)) == (
         "9 of 9 tests passed (100\xa0%). 1 became weaker. Not counted: 3 outdated. "
         "This run had 2 tests, and the other results are older."
     )
-    assert summary_text.headline(SuiteCounts(passed=9, refreshed=0)).startswith("No test has run. By the earlier")
-    assert summary_text.headline(SuiteCounts(outdated=9, refreshed=0)) == "No test has run."
-    assert "(99\xa0%)" in summary_text.headline(SuiteCounts(passed=299, failed=1))
+    assert summary_text.describe_counts(SuiteCounts(passed=9, refreshed=0)).startswith(
+        "No test has run. By the earlier"
+    )
+    assert summary_text.describe_counts(SuiteCounts(outdated=9, refreshed=0)) == "No test has run."
+    assert "(99\xa0%)" in summary_text.describe_counts(SuiteCounts(passed=299, failed=1))
 
 
 def test_the_trend_ends_with_the_run_and_leaves_out_an_interrupted_one() -> None:
