@@ -15,6 +15,8 @@ _LASTING_FINDINGS: Final = (
     CellFinding.MAY_HAVE_STOPPED,
     CellFinding.WORK_NOT_SEEN,
 )
+_LAG_MS: Final = 2000
+"""What is recorded this soon after a fault has begun or ended belongs to the time before, such as a finished job."""
 
 
 def measure_aftermath(report: TaskReport, finding: CellFinding | None, counted_at: str | None) -> Aftermath | None:
@@ -31,6 +33,7 @@ def measure_aftermath(report: TaskReport, finding: CellFinding | None, counted_a
         start_ms, end_ms = fault.start_ms, fault_end_ms
     else:
         start_ms, end_ms = fault_end_ms, report.task.ended_ms
+    start_ms += _LAG_MS
     # Only whole intervals count.
     first = max(0, -((report.start_ms - start_ms) // report.interval_ms))
     end = (end_ms - report.start_ms) // report.interval_ms

@@ -27,7 +27,6 @@ _CHANGE_CLASSES: Final = {
     ChangeKind.NEWLY_PASSED: "passed",
 }
 _MAX_OPEN_ITEMS: Final = 8
-_MAX_OPEN_NOTES: Final = 4
 _BAR_HEIGHT: Final = 64
 """The height of the trend's bar for a run in which all cells passed, in pixels."""
 
@@ -147,8 +146,8 @@ def _matrix_blocks(view: SuiteRunView, anchors: Mapping[str, str]) -> list[Block
     return [
         Paragraph(summary_text.describe_totals(view) or "", "totals"),
         model.Figure(matrix_markup(grid, anchors), model.Table(headers, rows)),
-        *notes[:_MAX_OPEN_NOTES],
-        model.Folded("More notes", notes[_MAX_OPEN_NOTES:], "hint"),
+        *notes[:_MAX_OPEN_ITEMS],
+        model.Folded("More notes", notes[_MAX_OPEN_ITEMS:], "hint"),
     ]
 
 

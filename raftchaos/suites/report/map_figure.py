@@ -1,5 +1,6 @@
 """Draws the map of the services as SVG. Each link has the color and the sign of its worst result."""
 
+import math
 from collections import defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from itertools import pairwise
@@ -34,6 +35,8 @@ _MAX_OVERVIEW_LINKS: Final = 16
 """More links than this cannot be told apart beside the top sentences."""
 _MAX_LINKS: Final = 400
 """Beyond this, a map is a tangle that takes long to draw. The matrix still has every link."""
+_SIGN_PROGRESS: Final = (0.5, 0.3, 0.7, 0.2)
+"""The places along a link at which its sign may stand, the best first."""
 _MAX_NAME_LENGTH: Final = 26
 # All lengths are in pixels.
 _MAX_UPRIGHT_WIDTH: Final = 560
@@ -107,6 +110,7 @@ def _figure(links: Sequence[LinkResult], weak_services: Collection[str]) -> Mark
     drawn = [
         (link, routes[service, dependency]) for (service, dependency), link in reversed(by_edge.items()) if dependency
     ]
+    sign_places = _sign_places([points for _, points in drawn])
     own_results = {link.service: link for link in reversed(links) if link.dependency in (None, link.service)}
     length = frame.center(frame.layout.layer_count - 1) + frame.center(0)
     width, height = frame.on_page((length, frame.layout.breadth))
@@ -114,7 +118,7 @@ def _figure(links: Sequence[LinkResult], weak_services: Collection[str]) -> Mark
         "svg",
         *(_line(frame, link, points) for link, points in drawn),
         *(_box(frame, service, own_results.get(service), is_weak=service in weak_services) for service in services),
-        *(_sign(link, frame.on_page(_sign_place(points))) for link, points in drawn),
+        *(_sign(link, frame.on_page(place)) for (link, _), place in zip(drawn, sign_places, strict=True)),
         viewBox=f"0 0 {width:.0f} {height:.0f}",
         width=round(width),
         role="img",
@@ -180,10 +184,22 @@ def _line(frame: _Frame, link: LinkResult, points: Sequence[_Point]) -> Markup:
     )
 
 
-def _sign_place(points: Sequence[_Point]) -> _Point:
-    """Return the first bend of a link, where no other one can be, or else its middle."""
-    start, end = points if len(points) == 2 else points[1:3]
-    return (start[0] + end[0]) / 2, (start[1] + end[1]) / 2
+def _sign_places(routes: Sequence[Sequence[_Point]]) -> list[_Point]:
+    """Return a place on each link: its first bend, where no other link can be, or else one that is still free."""
+    places: list[_Point] = []
+    for points in routes:
+        start, end = points if len(points) == 2 else points[1:3]
+        candidates = [_on_curve(start, end, progress) for progress in _SIGN_PROGRESS]
+        free = (place for place in candidates if all(math.dist(place, other) > 2 * _SIGN_RADIUS for other in places))
+        places.append(next(free, candidates[0]))
+    return places
+
+
+def _on_curve(start: _Point, end: _Point, progress: float) -> _Point:
+    """Return a point of the cubic Bézier curve that `_line` draws, from 0 at its start to 1 at its end."""
+    along = 1.5 * progress * (1 - progress) + progress**3
+    across = progress**2 * (3 - 2 * progress)
+    return start[0] + along * (end[0] - start[0]), start[1] + across * (end[1] - start[1])
 
 
 def _sign(link: LinkResult, center: _Point) -> Markup:

@@ -175,7 +175,7 @@ def _notes(cells: Sequence[MatrixCell], *, has_gaps: bool, is_planned: bool) -> 
         notes.append(f"A {CHANGED_MARK} marks a result that has changed.")
     notes += status_notes(cells, is_planned=is_planned)
     if has_gaps and is_planned:
-        notes.append(f"A {NO_EXPERIMENT} has no test, and `raftchaos suite plan` says why.")
+        notes.append("A dash marks an event without a test, and `raftchaos suite plan` says why.")
     elif has_gaps:
         notes.append(
             f"A {NO_EXPERIMENT} was not tested, because it has no experiment. `init` says why it leaves one out."

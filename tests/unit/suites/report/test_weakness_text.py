@@ -20,11 +20,11 @@ def test_a_weakness_says_what_was_done_and_what_the_users_met() -> None:
     assert jobs.title == "Jobs stop after a 3\xa0s outage of the database pool"
     assert jobs.action == "The test cut builder off from pool for 3\xa0s."
     assert jobs.impact == (
-        "Requests were still answered, but none of 23 jobs finished in the 117\xa0s after the fault. "
+        "Requests were still answered, but none of 23 jobs finished in the 115\xa0s after the fault. "
         "builder worked again only after a restart."
     )
     assert address.title == "Requests keep failing after builder moves to a new address"
-    assert address.impact.startswith("In the next 90\xa0s, 540 of 540 requests to nginx failed.")
+    assert address.impact.startswith("In the next 88\xa0s, 528 of 528 requests to nginx failed.")
 
 
 @pytest.mark.parametrize(
