@@ -9,15 +9,12 @@ from pathlib import Path
 from typing import Final
 
 from raftchaos.common.identity.certificates import create_server_certificate
+from raftchaos.common.network.address import format_address
 from tests.applications.installation import install_server
+from tests.support.real_kubernetes.addresses import IPV4, IpFamily
 from tests.support.requirements import MICROMAMBA_COMMAND
 
 OPERATOR_USER: Final = "system:serviceaccount:raftchaos:raftchaos-operator"
-SERVICE_NETWORK: Final = "10.96.0.0/24"
-_API_SERVICE_ADDRESS: Final = "10.96.0.1"
-"""The address at which pods reach the API server. Kubernetes always takes the first of `SERVICE_NETWORK`."""
-NODE_ADDRESS: Final = "10.77.0.1"
-"""The address that the API server advertises, which must not be a loopback address."""
 
 
 def missing_program_requirement() -> str:
@@ -40,11 +37,13 @@ class ControlPlane:
     api_port: int
     etcd_port: int
     etcd_peer_port: int
+    families: tuple[IpFamily, ...] = (IPV4,)
+    """The IP families of the cluster, the primary one first."""
 
     @property
     def url(self) -> str:
         """The URL of the API server."""
-        return f"https://{self.host}:{self.api_port}"
+        return f"https://{format_address(self.host, self.api_port)}"
 
     @property
     def kubeconfig(self) -> Path:
@@ -68,7 +67,7 @@ class ControlPlane:
 
     def write_files(self, users: Sequence[str] = ()) -> dict[str, str]:
         """Write the credentials and the audit policy, and return the tokens of `admin` and `users` by name."""
-        key, certificate = create_server_certificate([self.host, _API_SERVICE_ADDRESS])
+        key, certificate = create_server_certificate([self.host, self.families[0].api_service_address])
         self.key.write_bytes(key)
         self.certificate.write_bytes(certificate)
 
@@ -116,8 +115,8 @@ class ControlPlane:
             f"--etcd-servers=http://127.0.0.1:{self.etcd_port}",
             f"--bind-address={self.host}",
             f"--secure-port={self.api_port}",
-            f"--advertise-address={NODE_ADDRESS}",
-            f"--service-cluster-ip-range={SERVICE_NETWORK}",
+            f"--advertise-address={self.families[0].node_address(1)}",  # It must not be a loopback address.
+            f"--service-cluster-ip-range={','.join(family.services for family in self.families)}",
             f"--tls-cert-file={self.certificate}",
             f"--tls-private-key-file={self.key}",
             f"--token-auth-file={self.folder / 'tokens.csv'}",

@@ -1,10 +1,10 @@
-"""The init process of the test cluster's node. `local_node.py` starts it in new Linux namespaces.
+"""The init process of a node of the test cluster. `local_node.py` starts it in new Linux namespaces.
 
 It gives the node its own files, cgroup mounts and network. Then it reads lines from standard input, each a command as a
 JSON array, and keeps these commands running as a service manager would. It exits at the end of its input, which makes
 the kernel kill every process of the node. The node therefore cannot outlive the tests, even if they are killed.
 
-Usage: python node_init.py NAME ADDRESS, in the folder for the node's files.
+Usage: python node_init.py NAME ADDRESS/PREFIX..., in the folder for the node's files.
 """
 
 import contextlib
@@ -14,6 +14,7 @@ import select
 import socket
 import subprocess
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -48,9 +49,13 @@ def _isolate_files() -> None:
 
 
 def _mount_cgroups() -> None:
-    """Mount each cgroup v1 hierarchy again, so that its root is the root of this cgroup namespace."""
+    """Mount each cgroup hierarchy again, so that its root is the root of this cgroup namespace."""
     root = Path("/sys/fs/cgroup")
+    is_v2 = (root / "cgroup.controllers").exists()
     _run("umount", "--recursive", root)
+    if is_v2:
+        _run("mount", "-t", "cgroup2", "cgroup2", root)
+        return
     _run("mount", "-t", "tmpfs", "tmpfs", root)
     for line in Path("/proc/self/cgroup").read_text().splitlines():
         controllers = line.split(":")[1]
@@ -63,20 +68,23 @@ def _mount_cgroups() -> None:
         if "," in controllers:
             for controller in controllers.split(","):
                 (root / controller).symlink_to(mount_point)
-    # Like system.slice on a real node. In the root group, each component would weigh as much as all pods together.
-    (root / "cpu" / "system").mkdir()
-    (root / "cpu" / "system" / "cgroup.procs").write_text("0")
 
 
-def _create_network(address: str) -> None:
-    """Give the node an address on an interface that leads nowhere."""
+def _create_network(interfaces: Sequence[str]) -> None:
+    """Give the node its addresses, on a bridge that leads at most to other nodes."""
+    settings = {"ipv4/ip_forward": 1, "bridge/bridge-nf-call-iptables": 1}
+    if any(":" in interface for interface in interfaces):
+        settings |= {"ipv6/conf/all/forwarding": 1, "bridge/bridge-nf-call-ip6tables": 1}
+        settings |= {"ipv6/conf/default/accept_dad": 0}  # A new address can then be used at once.
+    for name, value in settings.items():
+        Path("/proc/sys/net", name).write_text(str(value))
     _run("ip", "link", "set", "lo", "up")
-    _run("ip", "link", "add", "eth0", "up", "type", "bridge")
-    _run("ip", "address", "add", f"{address}/24", "dev", "eth0")
-    # Without a route, the kernel would reject a packet for a service before kube-proxy's rules can rewrite it.
-    _run("ip", "route", "add", "default", "dev", "eth0")
-    for name in ("ipv4/ip_forward", "bridge/bridge-nf-call-iptables"):
-        Path("/proc/sys/net", name).write_text("1")
+    # Without a MAC address of its own, a bridge takes a new one when it gets a port.
+    _run("ip", "link", "add", "eth0", "up", "address", f"02:{os.urandom(5).hex(':')}", "type", "bridge")
+    for interface in interfaces:
+        _run("ip", "address", "add", interface, "dev", "eth0")
+        # Without a route, the kernel would reject a packet for a service before kube-proxy's rules can rewrite it.
+        _run("ip", "-6" if ":" in interface else "-4", "route", "add", "default", "dev", "eth0")
 
 
 def _spawn(command: list[str]) -> int:
@@ -115,13 +123,14 @@ def _supervise() -> None:
                 commands_by_pid[_spawn(command)] = command
 
 
-def main(name: str, address: str) -> None:
+def main(name: str, *interfaces: str) -> None:
     """Prepare the node and supervise its components."""
     socket.sethostname(name)
     _isolate_files()
     _mount_cgroups()
     _run("mount", "--make-rshared", "/")  # Pods need this for `mountPropagation`.
-    _create_network(address)
+    _create_network(interfaces)
+    Path("ready").touch()
     _supervise()
 
 

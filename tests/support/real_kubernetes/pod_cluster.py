@@ -1,6 +1,6 @@
-"""A Kubernetes cluster of one node, in which raftchaos is installed by the commands of docs/guides/kubernetes.md.
+"""A Kubernetes cluster, in which raftchaos is installed by the commands of docs/guides/kubernetes.md.
 
-By default, the tests start their own cluster (`local_node.py`). These variables name another one, such as kind or k3d:
+By default, the tests start their own cluster (`local_cluster.py`). These variables name another, such as kind or k3d:
 
 - `RAFTCHAOS_TEST_KUBECONFIG` is the path of its kubeconfig file. The tests never use `KUBECONFIG` or `~/.kube/config`,
   because they drain the node and delete namespaces.
@@ -28,9 +28,11 @@ from raftchaos.faults.machine.procfs import oldest_pid
 from raftchaos.faults.netstack import netns
 from raftchaos.faults.spec.resolved import Pod
 from tests.support.real_kubernetes import images
+from tests.support.real_kubernetes.addresses import IPV4, IpFamily
 from tests.support.real_kubernetes.api_server import DEPLOY, ROOT
 from tests.support.real_kubernetes.control_plane import missing_program_requirement
 from tests.support.real_kubernetes.kubectl import Json, Kubectl
+from tests.support.real_kubernetes.local_cluster import local_cluster
 from tests.support.real_kubernetes.local_node import LocalNode, missing_node_requirement
 
 _GUIDE: Final = ROOT / "docs" / "guides" / "kubernetes.md"
@@ -58,18 +60,27 @@ def missing_pod_cluster_requirement() -> str:
 
 @contextlib.contextmanager
 def pod_cluster(folder: Path) -> Iterator[PodCluster]:
-    """Start a cluster, or use the one that the environment names, and import the images into it."""
-    with contextlib.ExitStack() as stack:
-        if kubeconfig := os.environ.get(_KUBECONFIG_VARIABLE):
-            import_command = shlex.split(os.environ[_IMPORT_VARIABLE])
-            cluster = PodCluster(Path(kubeconfig).resolve(), netns.own_namespace(), folder, import_command)
-        else:
-            node = LocalNode(folder / "node")
-            stack.callback(node.stop)
-            node.start()
-            cluster = PodCluster(node.control_plane.kubeconfig, node.network, folder, node.import_command(), node)
-        cluster.import_image(images.pack_busybox(folder))
-        cluster.import_image(images.retag_release_image(folder))
+    """Start a cluster of one node, or use the one that the environment names, and import the images into it."""
+    if kubeconfig := os.environ.get(_KUBECONFIG_VARIABLE):
+        import_command = shlex.split(os.environ[_IMPORT_VARIABLE])
+        cluster = PodCluster(Path(kubeconfig).resolve(), netns.own_namespace(), folder, [import_command])
+        cluster.import_standard_images()
+        yield cluster
+    else:
+        with local_pod_cluster(folder, ["node1"], (IPV4,)) as cluster:
+            yield cluster
+
+
+@contextlib.contextmanager
+def local_pod_cluster(folder: Path, node_names: Sequence[str], families: tuple[IpFamily, ...]) -> Iterator[PodCluster]:
+    """Start a cluster with these nodes and IP families, and import the images into it."""
+    with local_cluster(folder, node_names, families) as nodes:
+        first_node = nodes[0]
+        import_commands = [node.import_command() for node in nodes]
+        cluster = PodCluster(
+            first_node.control_plane.kubeconfig, first_node.network, folder, import_commands, first_node
+        )
+        cluster.import_standard_images()
         yield cluster
 
 
@@ -88,22 +99,29 @@ class PodCluster(Kubectl):
         kubeconfig: Path,
         network: netns.NetNamespace,
         root: Path,
-        import_command: Sequence[str],
+        import_commands: Sequence[Sequence[str]],
         local_node: LocalNode | None = None,
     ) -> None:
         super().__init__(kubeconfig, network, root)
         self.root = root
         """A folder for temporary files."""
         self.local_node = local_node
-        """The node, if the tests have started it themselves."""
-        self._import_command = import_command
+        """The first node, if the tests have started it themselves."""
+        self._import_commands = import_commands
         nodes = [node["metadata"]["name"] for node in self.read("nodes")["items"]]
-        assert len(nodes) == 1, f"found the nodes {nodes}, expected a cluster of one node"
-        self.node_name: str = nodes[0]
+        assert local_node or len(nodes) == 1, f"found the nodes {nodes}, expected a cluster of one node"
+        self.node_name: str = local_node.name if local_node else nodes[0]
+        """The name of the first node, which the methods below mean by "the node"."""
+
+    def import_standard_images(self) -> None:
+        """Import BusyBox, which is also the sandbox of every pod, and the release image."""
+        self.import_image(images.pack_busybox(self.root))
+        self.import_image(images.retag_release_image(self.root))
 
     def import_image(self, archive: Path) -> None:
         """Make the images of an archive available to pods, and delete the archive."""
-        self.run(*self._import_command, str(archive))
+        for command in self._import_commands:
+            self.run(*command, str(archive))
         archive.unlink()
 
     def peer(self, *words: str, of: str = "raftchaos-0") -> str:
@@ -117,7 +135,8 @@ class PodCluster(Kubectl):
 
     def node_peer_pid(self) -> int:
         """Return the process ID of the peer on the node. It shares the node's network and sees the node's folders."""
-        (pod,) = self.read("-n", "raftchaos-nodes", "pods", "-l", "app.kubernetes.io/name=raftchaos-node")["items"]
+        selection = ("-l", "app.kubernetes.io/name=raftchaos-node", f"--field-selector=spec.nodeName={self.node_name}")
+        (pod,) = self.read("-n", "raftchaos-nodes", "pods", *selection)["items"]
         return container_pid(pod)
 
     def node_network(self) -> netns.NetNamespace:
