@@ -1,6 +1,7 @@
 """The schema of the chart's values, with which Helm refuses malformed ones before it installs anything."""
 
 import json
+from typing import Final
 
 from raftchaos.analytics.objective_file import ObjectiveFile
 from raftchaos.analytics.resources.catalog import DiscoveryFile
@@ -9,6 +10,8 @@ from raftchaos.common.schema.json_schema import schema_of
 from raftchaos.common.schema.names import NAME_PATTERN
 from raftchaos.monitoring.notifiers.config import NOTIFIER_TYPES, WEBHOOK
 from raftchaos.probes.catalog.base import SecretReference
+
+_CONSOLE_URL_PATTERN: Final = r"^(https://[^/@?#\s]+|http://(127\.0\.0\.1|localhost)(:\d+)?)(/[^?#\s]*)?$"
 
 
 def helm_values_schema() -> str:
@@ -41,6 +44,7 @@ def _notifier_schema() -> dict[str, object]:
         type={"enum": list(NOTIFIER_TYPES)},
         url={"type": "string", "pattern": r"^https://[^/@\s]+(/\S*)?$", "maxLength": limits.MAX_PROBE_TEXT_LENGTH},
         secretKeyRef={**_closed_object(name=text, key=text), "required": ["name", "key"]},
+        consoleUrl={"type": "string", "pattern": _CONSOLE_URL_PATTERN},
         only={"enum": ["failures"]},
     )
     return {

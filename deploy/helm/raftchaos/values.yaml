@@ -39,8 +39,9 @@ objectives: []
 
 # Receivers of warnings, verdicts and the summaries of suites; see docs/guides/alerts.md. `secretKeyRef` names a Secret in
 # the namespace raftchaos, and its key with Slack's URL or the webhook's secret. The voters read it when they start.
+# `consoleUrl` is where the readers of a message open the web console.
 notifiers: []
-#  - {name: chat, type: slack, secretKeyRef: {name: slack, key: url}, only: failures}
+#  - {name: chat, type: slack, secretKeyRef: {name: slack, key: url}, only: failures, consoleUrl: "https://chaos.example"}
 #  - {name: own, type: webhook, url: "https://example.com/hooks/chaos", secretKeyRef: {name: hook, key: secret}}
 
 # For each host, a Secret in the namespace raftchaos. The voters may send its keys to that host, as {valueFrom: KEY}.

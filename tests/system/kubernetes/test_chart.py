@@ -152,11 +152,14 @@ WEBHOOK = {"name": "own", "type": "webhook", "url": "https://a.example/b", "secr
 
 
 def test_the_voters_read_the_notifiers_as_they_are_in_the_values() -> None:
-    resources = objects(helm("template", "--set-json", f"notifiers={json.dumps([SLACK, WEBHOOK])}").stdout)
+    notifiers = [{**SLACK, "consoleUrl": "https://chaos"}, WEBHOOK]
+    resources = objects(helm("template", "--set-json", f"notifiers={json.dumps(notifiers)}").stdout)
     annotations = resources["StatefulSet", "raftchaos"]["spec"]["template"]["metadata"]["annotations"]
     settings = parse_config(annotations["raftchaos.io/settings"], Path("peer.yaml"))
     assert notifier_settings(settings["notifiers"]) == (
-        NotifierSettings("chat", "slack", "", "/run/notifiers/chat.secret", only_failures=True),
+        NotifierSettings(
+            "chat", "slack", "", "/run/notifiers/chat.secret", only_failures=True, console_url="https://chaos"
+        ),
         NotifierSettings("own", "webhook", "https://a.example/b", "/run/notifiers/own.secret"),
     )
 

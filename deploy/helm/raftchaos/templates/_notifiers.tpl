@@ -18,7 +18,11 @@ mounted Secret, and a peer refuses such a file. Each pod therefore makes a priva
 {{- end }}
 {{- $file := print .name ".secret" }}
 {{- $fileKey := ternary "url-file" "secret-file" (eq .type "slack") }}
-{{- $_ := set $notifiers .name (set (omit . "secretKeyRef") $fileKey (print $private "/" $file)) }}
+{{- $entry := set (omit . "secretKeyRef" "consoleUrl") $fileKey (print $private "/" $file) }}
+{{- with .consoleUrl }}
+{{- $_ := set $entry "console-url" . }}
+{{- end }}
+{{- $_ := set $notifiers .name $entry }}
 {{- $sources = append $sources (dict "secret" (dict "name" .secretKeyRef.name "items" (list (dict "key" .secretKeyRef.key "path" $file)))) }}
 {{- end }}
 {{- $entries := list }}
