@@ -1,4 +1,4 @@
-"""Tests of a cluster of two nodes, once for each choice of IP families. The second node has the longest possible name."""
+"""Tests of a cluster of two nodes, for each choice of IP families. The second node has the longest possible name."""
 
 import json
 import queue
