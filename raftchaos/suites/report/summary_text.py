@@ -136,7 +136,13 @@ def describe_totals(view: SuiteRunView) -> str | None:
 
 
 def _has_own_results(view: SuiteRunView) -> bool:
-    return view.progress is None and bool(view.cells and view.counts.tested and view.counts.applicable)
+    """Return whether a finished run has results to put into words. An old one may have counted more than it kept."""
+    has_its_failures = not view.counts.failed or any(not each.is_accepted for each in view.summary.weaknesses)
+    return (
+        view.progress is None
+        and has_its_failures
+        and bool(view.cells and view.counts.tested and view.counts.applicable)
+    )
 
 
 def describe_counts(counts: SuiteCounts) -> str:

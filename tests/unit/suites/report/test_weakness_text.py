@@ -8,6 +8,7 @@ from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, 
 from raftchaos.experiments.reasons.assertions import DefectiveWrites, WritesVerified
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.experiments.suites import SuiteCounts
 from raftchaos.suites.judging.judged_cell import Grounds
 from raftchaos.suites.report import weakness_text
 from raftchaos.suites.report.cell_text import with_words
@@ -70,3 +71,8 @@ def test_each_event_has_its_own_words(fault: FaultKind) -> None:
 )
 def test_the_headline_names_the_worst_weakness_and_the_changes(cells: list[MatrixCell], headline: str) -> None:
     assert view_of(cells).summary.headline == headline
+
+
+def test_a_run_that_no_longer_has_its_failed_cell_does_not_claim_to_be_without_a_weakness() -> None:
+    view = view_of([recovered("a-b-slow")], counts=SuiteCounts(passed=1, failed=1))
+    assert view.summary.headline == "1 of 2 tests passed (50\xa0%). 1 failed."
