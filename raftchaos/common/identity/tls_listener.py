@@ -21,7 +21,6 @@ from functools import partial
 from typing import Final, cast
 
 from raftchaos.common import limits
-from raftchaos.common.network.address import listening_hosts
 
 log = logging.getLogger(__name__)
 
@@ -235,6 +234,20 @@ class _AbortingProtocol(asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # The cast is needed because uvloop's transports implement `asyncio.Transport` without inheriting from it.
         cast(asyncio.Transport, transport).abort()
+
+
+def listening_hosts(host: str) -> list[str]:
+    """Return the hosts that a server binds to listen at `host`. `::` stands for IPv4 too, and needs no IPv6.
+
+    Each family gets its own socket, so that an IPv4 client does not appear under an IPv4-mapped address.
+    """
+    if host != "::":
+        return [host]
+    try:
+        socket.socket(socket.AF_INET6).close()
+    except OSError:  # The kernel has no IPv6.
+        return ["0.0.0.0"]
+    return ["0.0.0.0", "::"]
 
 
 def _create_listening_socket(family: int, address: tuple[object, ...], backlog: int) -> socket.socket:

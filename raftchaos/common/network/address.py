@@ -3,7 +3,6 @@
 import re
 from typing import Final
 lazy import ipaddress
-lazy import socket
 lazy from ipaddress import IPv4Address, IPv6Address
 
 from raftchaos.common.errors import UsageError
@@ -187,20 +186,6 @@ def is_link_local(host: str) -> bool:
 def is_ip_address(host: str) -> bool:
     """Return whether the host is an IP address rather than a name."""
     return _parse_ip(host) is not None
-
-
-def listening_hosts(host: str) -> list[str]:
-    """Return the hosts that a server binds to listen at `host`. `::` stands for IPv4 too, and needs no IPv6.
-
-    Each family gets its own socket, so that an IPv4 client does not appear under an IPv4-mapped address.
-    """
-    if host != "::":
-        return [host]
-    try:
-        socket.socket(socket.AF_INET6).close()
-    except OSError:  # The kernel has no IPv6.
-        return ["0.0.0.0"]
-    return ["0.0.0.0", "::"]
 
 
 def is_wildcard(host: str) -> bool:

@@ -26,8 +26,8 @@ from msgspec.structs import replace
 
 from raftchaos.common import limits
 from raftchaos.common.errors import HostEnvironmentError, UsageError
-from raftchaos.common.identity.tls_listener import TlsListener, guard_protocol_factory
-from raftchaos.common.network.address import listening_hosts, parse_address
+from raftchaos.common.identity.tls_listener import TlsListener, guard_protocol_factory, listening_hosts
+from raftchaos.common.network.address import parse_address
 from raftchaos.common.system.clock import Backoff
 from raftchaos.common.text import shorten_message
 from raftchaos.raft import codec

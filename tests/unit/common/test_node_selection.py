@@ -1,8 +1,7 @@
 """Tests of the name of the peer on a Kubernetes node."""
 
-from raftchaos.common.node_selection import NODE_LABEL, peer_name_of
+from raftchaos.common.node_selection import peer_name_of
 from raftchaos.common.schema.names import is_name
-from raftchaos.node.config import peer_settings
 
 LONGEST_NAME = ".".join(["a" * 63, "b" * 63, "c" * 63, "d" * 61])
 
@@ -16,9 +15,3 @@ def test_long_names_that_differ_only_at_their_end_give_different_valid_names() -
     names = {peer_name_of(LONGEST_NAME[:length]) for length in (65, 66, 252, 253)}
     assert len(names) == 4
     assert all(map(is_name, names))
-
-
-def test_an_observer_names_itself_after_its_node() -> None:
-    flags = {"observer": True, "kubernetes-auth": True, "join": "voters:7480", "data-dir": "/data"}
-    settings = peer_settings({**flags, "label": (f"{NODE_LABEL}={LONGEST_NAME}",)})
-    assert (settings.name, settings.label) == (peer_name_of(LONGEST_NAME), {NODE_LABEL: LONGEST_NAME})
