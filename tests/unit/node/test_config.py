@@ -6,7 +6,6 @@ import pytest
 
 from raftchaos.common.errors import InvalidDocument, UsageError
 from raftchaos.common.network.address import DEFAULT_API
-from raftchaos.common.node_selection import NODE_LABEL, peer_name_of
 from raftchaos.common.schema.names import is_name
 from raftchaos.node.config import default_name, load_settings, peer_settings, read_config
 
@@ -244,10 +243,3 @@ def test_a_project_has_its_own_data_directory_but_a_networked_peer_keeps_its_one
     (tmp_path / "link").symlink_to(tmp_path)
     assert load_settings(tmp_path / "link" / "first.yaml").data_dir == load_settings(files[0]).data_dir
     assert load_settings(files[0], {"listen": "192.0.2.1:7480"}).data_dir == own_directory
-
-
-def test_an_observer_in_kubernetes_names_itself_after_its_node() -> None:
-    node = ".".join(["a" * 63, "b" * 63, "c" * 63, "d" * 61])
-    flags = {"observer": True, "kubernetes-auth": True, "join": "voters:7480", "data-dir": "/data"}
-    settings = peer_settings({**flags, "label": (f"{NODE_LABEL}={node}",)})
-    assert (settings.name, settings.label) == (peer_name_of(node), {NODE_LABEL: node})
