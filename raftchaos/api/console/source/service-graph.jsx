@@ -13,10 +13,10 @@ const CHARACTER_WIDTH = 8.3;
 // The tone and the words of each `status` of a link.
 const LINK_STATUSES = {
   failed: ["bad", "failed"],
-  weaker: ["doubt", "weaker"],
-  accepted: ["calm accepted", "accepted failure"],
+  weaker: ["doubt", "became weaker"],
+  accepted: ["live accepted", "failed as accepted"],
   partlyTested: ["doubt partly", "partly tested"],
-  untested: ["calm untested", "untested"],
+  untested: ["calm untested", "not tested"],
   gone: ["calm untested", "gone"],
   passed: ["good", "passed"],
 };

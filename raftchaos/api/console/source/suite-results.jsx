@@ -45,12 +45,13 @@ const MAX_LIVE_CELLS = 200;
 
 /** Like `useQuery`, for a response with cells, which `cellsOf` returns. A large one is only polled. */
 export function useCellsQuery(path, cellsOf) {
-  const [isLarge, setLarge] = useState(false);
-  const result = useQuery(path, isLarge ? { seconds: 15, events: false } : { seconds: 5 });
+  // This response stays on the page while the query starts anew with other options.
+  const [firstLarge, setFirstLarge] = useState(null);
+  const result = useQuery(path, firstLarge ? { seconds: 15, events: false } : { seconds: 5 });
   useEffect(() => {
-    if (result.data && cellsOf(result.data).length > MAX_LIVE_CELLS) setLarge(true);
+    if (!firstLarge && result.data && cellsOf(result.data).length > MAX_LIVE_CELLS) setFirstLarge(result.data);
   }, [result.data]);
-  return result;
+  return { ...result, data: result.data ?? firstLarge };
 }
 
 export const TaskLink = ({ task, children }) =>
