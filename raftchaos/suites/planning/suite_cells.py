@@ -86,6 +86,7 @@ def suite_cells(suite: ResolvedSuite, seen: SeenServices, environments: Mapping[
     taken_places = {_place(cell.definition, system) for cell in handwritten if cell.definition is not None}
     taken_names = {experiment.name for experiment in suite.experiments}
     planned = []
+    tested_links: set[tuple[str, str | None]] = set()
     for plan in service_plans(suite.plan, system, environments):
         for experiment in sorted(plan_experiments(plan), key=lambda experiment: experiment.file_name):
             position = experiment.position
@@ -93,7 +94,10 @@ def suite_cells(suite: ResolvedSuite, seen: SeenServices, environments: Mapping[
             place = _place(CellDefinition(position.service, position.dependency, position.fault), system)
             if place in taken_places or exclusions.excludes_cell(position.service, position.dependency, event):
                 continue
-            cell = _planned_cell(plan, _with_free_name(experiment, taken_names))
+            link = position.service, position.dependency
+            named = _with_free_name(experiment, taken_names)
+            cell = _planned_cell(plan, named, is_first_of_link=link not in tested_links)
+            tested_links.add(link)
             taken_places.add(place)  # The suite may list one service under two names.
             taken_names.add(cell.name)
             planned.append(cell)
@@ -139,7 +143,7 @@ def _handwritten_cell(suite: ResolvedSuite, experiment: ResolvedOrchestration) -
     )
 
 
-def _planned_cell(plan: ServicePlan, experiment: PlannedExperiment) -> SuiteCell:
+def _planned_cell(plan: ServicePlan, experiment: PlannedExperiment, *, is_first_of_link: bool) -> SuiteCell:
     position = experiment.position
     spec = experiment.document["spec"]
     digest = _digest([spec, plan.application])[:_DIGEST_LENGTH]
@@ -148,7 +152,7 @@ def _planned_cell(plan: ServicePlan, experiment: PlannedExperiment) -> SuiteCell
         environment=spec.get("environment", ""),
         namespace=plan.namespace,
         definition=CellDefinition(position.service, position.dependency, position.fault.value, source_digest=digest),
-        estimated_seconds=estimate_planned_seconds(spec["steps"]),
+        estimated_seconds=estimate_planned_seconds(spec, is_first_of_link=is_first_of_link),
         may_restart_service=Consent.RESTART_SERVICE in plan.consents,
         source=PlannedSource(plan, experiment),
     )

@@ -300,7 +300,7 @@ def test_the_nights_of_fifty_services_cover_their_thousand_cells_in_turn(cluster
 def test_ten_suites_that_are_due_together_each_get_their_whole_window(cluster):
     cluster.planned_seconds = 30
     for number in range(10):
-        cluster.begin(planned_suite(SHOP, f"suite-{number}", skip=ONLY_SLOW, windowSeconds=60), f"run-{number}")
+        cluster.begin(planned_suite(SHOP, f"suite-{number}", skip=ONLY_SLOW, windowSeconds=70), f"run-{number}")
     assert [cluster.wait(f"run-{number}").exit_code for number in range(10)] == 10 * [0]
 
 

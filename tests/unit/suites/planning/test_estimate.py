@@ -4,6 +4,7 @@ import pytest
 
 from raftchaos.cluster.state.task_summary import decode_summary
 from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.suites.planning.discovery_memory import remember
 from raftchaos.suites.report.plan_view import plan_view
 from tests.support.core.suite_cluster import BREAKS, DISTURBED, SuiteCluster, planned_suite, system_of
 
@@ -32,3 +33,21 @@ def test_the_estimate_is_what_the_last_run_took_with_its_restarts_and_repetition
     assert first_estimate > 2 * task_seconds
     longer_outage = planned_suite(SHOP, allow=["restartService"], outageSeconds=600)
     assert estimate(cluster, longer_outage) > 600, "the history of an edited cell is no guide"
+
+
+@pytest.mark.parametrize(
+    ("has_audit", "measured_seconds"),
+    [
+        (False, {"short-outage": 68, "slow": 27, "down": 146}),
+        (True, {"short-outage": 103, "slow": 39, "down": 183, "errors": 107}),
+    ],
+    ids=["a shop", "Buildbot"],
+)
+def test_the_first_estimate_is_within_a_quarter_of_what_passing_cells_have_taken(
+    has_audit: bool, measured_seconds: dict[str, int]
+) -> None:
+    audit = {"method": "POST", "url": "http://shop.example/jobs", "body": "{record}", "read": "/jobs/{record}"}
+    suite = planned_suite({"shop": {"dependencies": ["db"], "http": ["db"]}}, checks=[audit] if has_audit else [])
+    cells = plan_view(suite, remember({}, system_of(SHOP), 0), {}, 0).cells
+    estimates = {cell.experiment.removeprefix("shop-db-"): cell.estimated_seconds for cell in cells}
+    assert {name: estimates[name] for name in measured_seconds} == pytest.approx(measured_seconds, rel=0.25)
