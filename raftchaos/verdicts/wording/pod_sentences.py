@@ -30,6 +30,8 @@ def with_incident(clause: str, finding: ServiceFinding) -> str:
     incident = incident_of(finding)
     if incident is None or incident.kind is IncidentKind.OWN_EXIT:
         return clause
+    if finding.cause is ServiceCause.CRASHED and not finding.count:
+        return describe_incident(incident)
     if finding.cause in _CONSEQUENCES_OF_AN_EXIT:
         return describe_incident(incident) + _CONSEQUENCES_OF_AN_EXIT[finding.cause]
     return f"{clause}; {describe_incident(incident)}"

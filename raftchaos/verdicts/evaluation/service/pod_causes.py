@@ -1,4 +1,8 @@
-"""Adds to the findings for a pod the cause that Kubernetes has recorded. That cause never decides a result."""
+"""Adds to the findings for a pod the cause that Kubernetes has recorded.
+
+One cause also decides the result: a server that is killed for a fault on its dependency has crashed. Whether a client
+met the one pod that had the fault is chance, whereas a real outage would have all of them killed.
+"""
 
 from collections.abc import Sequence
 from typing import Final
@@ -18,8 +22,9 @@ from raftchaos.experiments.reasons.service import (
     incident_of,
 )
 from raftchaos.probes.results.pod_incidents import IncidentKind, PodIncident
+from raftchaos.verdicts.evaluation.service import exposure
 from raftchaos.verdicts.evaluation.service.judge import Judgment
-from raftchaos.verdicts.evaluation.service.records import FaultPeriod, Second, between
+from raftchaos.verdicts.evaluation.service.records import FaultPeriod, PeriodKind, Second, between
 
 _STATUS_LAG_MS: Final = 8000
 """How long the report of a crash waits for the pod's status, which usually follows within two seconds."""
@@ -39,11 +44,43 @@ def explain(judgment: Judgment, seconds: Sequence[Second], faults: Sequence[Faul
         incidents = [incident for incident in incidents if incident.kind in _KILLS]  # The step has caused the others.
     if not incidents:
         return judgment
+    judgment = _fail_if_killed(judgment, seconds, faults)
     return judgment._replace(
         finding=_explain_finding(judgment.finding, incidents),
         objection=judgment.objection and _explain_finding(judgment.objection, incidents),
         failure=judgment.failure and _explain_finding(judgment.failure, incidents),
     )
+
+
+def _fail_if_killed(judgment: Judgment, seconds: Sequence[Second], faults: Sequence[FaultPeriod]) -> Judgment:
+    steps = [fault for fault in faults if fault.kind is not PeriodKind.SWITCH]
+    is_link_of_server = judgment.serves_requests and judgment.finding.dependency is not None
+    if judgment.failure is not None or not is_link_of_server:
+        return judgment
+    for second in exposure.before_restart(seconds, steps):
+        step = next((each for each in reversed(steps) if each.onset_ms <= second.end_ms), None)
+        if step is None or second.end_ms - _STATUS_LAG_MS > step.end_ms:
+            continue
+        if any(map(_is_kill_by_own_manifest, second.activity.pod_incidents or ())):
+            crash = structs.replace(
+                judgment.finding,
+                result=ServiceResult.DEGRADED,
+                cause=ServiceCause.CRASHED,
+                is_failure=True,
+                step=step.step,
+                subject=None,
+                count=0,
+                total=0,
+                duration_ms=0,
+            )
+            finding = judgment.finding if judgment.finding.is_failure else crash
+            return judgment._replace(finding=finding, failure=crash, failed_at_ms=second.end_ms)
+    return judgment
+
+
+def _is_kill_by_own_manifest(incident: PodIncident) -> bool:
+    """Return whether the pod's own probe or limit has ended it. A shortage on its node may be another pod's doing."""
+    return incident.kind is IncidentKind.LIVENESS or incident.limit is not None
 
 
 def awaits_cause(judgment: Judgment, seconds: Sequence[Second], now_ms: int) -> bool:
@@ -70,6 +107,8 @@ def _explain_finding(finding: ServiceFinding, incidents: Sequence[PodIncident]) 
     if finding.cause in _EXITS:
         first_end = next((incident for incident in incidents if incident.ends_container), None)
         candidates = [first_end] if first_end is not None and first_end.kind is not IncidentKind.UNEXPLAINED else []
+        if finding.cause is ServiceCause.CRASHED and not finding.count:  # Only a kill has made it a crash.
+            candidates = list(filter(_is_kill_by_own_manifest, incidents))
     else:
         candidates = [incident for incident in incidents if incident.kind in _KILLS]
         candidates += [incident for incident in incidents if incident.kind is IncidentKind.READINESS]

@@ -16,7 +16,7 @@ EVICTION = PodIncident(IncidentKind.EVICTED, "web-1", resource="ephemeral-storag
 
 
 def finding(incident: PodIncident | None, cause: ServiceCause = ServiceCause.CRASHED) -> PodFinding:
-    facts = {"step": "down", "subject": "python", "exit_status": 0, "dependency": "db"}
+    facts = {"step": "down", "subject": "python", "count": 2, "exit_status": 0, "dependency": "db"}
     return PodFinding("web", ServiceResult.DEGRADED, cause, is_failure=True, incident=incident, **facts)
 
 
@@ -29,6 +29,10 @@ def test_a_kill_takes_the_place_of_the_exit_status_and_of_the_guess() -> None:
         "A liveness probe must not need db, since a restart does not bring that back. In the container web, replace "
         "it with `livenessProbe: {tcpSocket: {port: 8000}}`."
     )
+
+
+def test_a_kill_that_met_no_client_claims_none() -> None:
+    assert describe_finding(replace(finding(OOM), count=0)).endswith("(OOMKilled) at its limit of 64Mi")
 
 
 def test_an_own_exit_rules_out_the_liveness_probe() -> None:

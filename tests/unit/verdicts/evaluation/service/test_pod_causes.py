@@ -67,6 +67,22 @@ def test_a_crash_just_before_the_end_of_the_fault_fails() -> None:
     assert outcome(task) == ("failed", ServiceCause.CRASHED)
 
 
+@pytest.mark.parametrize(
+    ("incident", "expected"),
+    [
+        (KILL, ("failed", ServiceCause.CRASHED)),
+        (replace(UNEXPLAINED, kind=IncidentKind.OUT_OF_MEMORY, limit="64Mi"), ("failed", ServiceCause.CRASHED)),
+        (replace(UNEXPLAINED, kind=IncidentKind.OUT_OF_MEMORY), ("passed", ServiceCause.RESTARTED)),
+        (replace(UNEXPLAINED, kind=IncidentKind.OWN_EXIT), ("passed", ServiceCause.RESTARTED)),
+    ],
+)
+def test_a_kill_by_the_pod_s_own_probe_or_limit_fails_even_if_it_meets_no_client(
+    incident: PodIncident, expected: tuple[str, ServiceCause]
+) -> None:
+    task, _ = run((replace(FAILING_SHOP, ended=exited(0)), None), (FAILING_SHOP, incident))
+    assert (outcome(task), stored_incident(task)) == (expected, incident)
+
+
 def test_unreadiness_is_told_but_fails_nothing() -> None:
     task, _ = run((FAILING_SHOP, UNREADY))
     assert (outcome(task), stored_incident(task)) == (("passed", ServiceCause.ANSWERS_FAILED), UNREADY)
