@@ -58,7 +58,10 @@ class ServiceCause(StrEnum):
     RESTARTED = "restarted"
     """The process `subject` exited and was replaced, and no client was cut off."""
     CRASHED = "crashed"
-    """The process `subject` exited, and `count` clients were cut off or refused. Without a `step`, a switch did it."""
+    """The process `subject` exited, and `count` clients were cut off or refused. Without a `step`, a switch did it.
+
+    If `count` is 0, a server's own liveness probe or limit has killed its container.
+    """
     RECOVERED_LATE = "recoveredLate"
     """The service recovered only after `duration_ms`."""
     LEAKED_CONNECTIONS = "leakedConnections"
