@@ -93,8 +93,8 @@ def find_untested(
             has_cells = bool(missing) or (has_own_events if may_replace_pods else can_cut_off_instance)(service)
             if has_cells and name not in elsewhere and find_omission(service, system, now_ms) is None:
                 untested.append(SystemPart(name))
-    if suite.has_impersonation:
-        # Whoever can read the result of a Kubernetes resource may have no access to other namespaces.
+    if suite.has_impersonation or "/" in suite.name:
+        # Whoever can read the results of a namespace may have no access to other namespaces.
         namespaces = {suite.plan.namespace, *map(_namespace_of, tested)}
         untested = [part for part in untested if "/" in part.service and _namespace_of(part.service) in namespaces]
     return untested
