@@ -102,10 +102,16 @@ def _weakness(group: CellGroup, well_ms: int | None) -> Weakness:
         action=weakness_text.describe_action(worst),
         impact=weakness_text.describe_impact(worst),
         evidence=weakness_text.describe_evidence(worst),
-        urgent_step=next(filter(None, (urgent_step(cell, well_ms) for cell in group.cells)), None),
+        urgent_step=_urgent_step(group, well_ms),
         fix=fix.text,
         other_causes=fix.other_causes,
     )
+
+
+def _urgent_step(group: CellGroup, well_ms: int | None) -> str | None:
+    worst, *others = (urgent_step(cell, well_ms) for cell in group.cells)
+    # The card tells how the worst cell has ended, which may have been with a restart.
+    return worst or next((f"{step} Another test has left it broken." for step in others if step), None)
 
 
 def _failure(cell: MatrixCell, weakness: Weakness) -> RankedFailure:

@@ -161,7 +161,8 @@ def _describe_aftermath(cell: MatrixCell, aftermath: Aftermath) -> str | None:
         requests = _bad_requests(cell, aftermath.requests)
         return f"In {period}, {requests}{f', and {jobs}' if aftermath.have_jobs_stopped else ''}."
     if aftermath.have_jobs_stopped:
-        answered = "Requests were still answered, but " if aftermath.requests.total else ""
+        subject = "Most requests" if aftermath.requests.failed else "Requests"
+        answered = f"{subject} were still answered, but " if aftermath.requests.total else ""
         return as_sentence(f"{answered}{jobs} in {period}")
     return None
 

@@ -41,6 +41,10 @@ def test_a_fix_names_only_the_setting_for_what_was_seen(cell: MatrixCell, settin
         ([BROKEN, recovered("a-b-slow", ended_ms=NOW_MS - 1)], "Restart a now."),
         ([BROKEN, recovered("a-b-slow", ended_ms=NOW_MS + 1)], None),
         ([replace(BROKEN, restart_effect=RestartEffect.CURED)], None),
+        (
+            [replace(BROKEN, experiment="first", restart_effect=RestartEffect.CURED, ended_ms=NOW_MS - 1), BROKEN],
+            "Restart a now. Another test has left it broken.",
+        ),
         ([replace(BROKEN, restart_effect=RestartEffect.STILL_HARMED)], "Check a and its callers now."),
     ],
 )
