@@ -44,9 +44,12 @@ notifiers: []
 #  - {name: chat, type: slack, secretKeyRef: {name: slack, key: url}, only: failures, consoleUrl: "https://chaos.example"}
 #  - {name: own, type: webhook, url: "https://example.com/hooks/chaos", secretKeyRef: {name: hook, key: secret}}
 
-# For each host, a Secret in the namespace raftchaos. The voters may send its keys to that host, as {valueFrom: KEY}.
+# Objectives are read by the voters, and checks may run on any peer. So create the following Secrets and the ConfigMap in
+# the namespace raftchaos and, if checks need them, also in raftchaos-nodes.
+
+# For each host, a Secret. The peers may send its keys to that host, as {valueFrom: KEY}.
 secrets: {}
 #  prometheus.example: prometheus-credentials
 
-# A ConfigMap in the namespace raftchaos with CA certificates. The voters see each key as caFile: /etc/raftchaos/ca/KEY.
+# A ConfigMap with CA certificates. The peers see each key as caFile: /etc/raftchaos/ca/KEY.
 caConfigMap: ""

@@ -116,6 +116,15 @@ def test_all_pods_of_the_stateful_set_vote_and_no_others() -> None:
     assert "expected 1, 3, 5 or 7" in helm("template", "--set", "voters=4").stderr
 
 
+@pytest.mark.parametrize("workload", [("StatefulSet", "raftchaos"), ("DaemonSet", "raftchaos-node")])
+def test_every_peer_that_may_run_a_check_gets_the_ca_and_the_secrets(workload: tuple[str, str]) -> None:
+    resources = objects(helm("template", "--set", "caConfigMap=ca,secrets.shop=login").stdout)
+    (container,) = resources[workload]["spec"]["template"]["spec"]["containers"]
+    paths = {mount["mountPath"] for mount in container["volumeMounts"]}
+    assert {"/etc/raftchaos/ca", "/etc/raftchaos/secrets/shop"} <= paths
+    assert "raftchaos peer --secrets /etc/raftchaos/secrets " in container["args"][0]
+
+
 OBJECTIVE = {"name": "disks", "kind": "saturation", "prometheus": "https://prometheus", "query": 'a{b="c"}\n/ d'}
 
 

@@ -5,7 +5,7 @@
 {{- if not (has (int .Values.voters) (list 1 3 5 7)) }}
 {{- fail (printf "found %v voters, expected 1, 3, 5 or 7" .Values.voters) }}
 {{- end }}
-{{- /* Further options, mounts and volumes of the voters. Any probe can read a world-readable file, so secrets get mode 0440. */}}
+{{- /* Further options, mounts and volumes of all peers. Any probe can read a world-readable file, so secrets get mode 0440. */}}
 {{- $options := ternary "" " --secrets /etc/raftchaos/secrets" (empty .Values.secrets) }}
 {{- $mounts := list }}
 {{- $volumes := list }}
@@ -29,13 +29,15 @@
 {{- end }}
 {{- if eq $resource.kind "Deployment" }}
 {{- $_ := set $resource.spec "replicas" (int $.Values.operators) }}
-{{- else if eq $resource.kind "StatefulSet" }}
+{{- else if hasKey $valuesByKind $resource.kind }}
 {{- $pod := $resource.spec.template.spec }}
 {{- $container := first $pod.containers }}
-{{- $_ := set $resource.spec "replicas" (int $.Values.voters) }}
 {{- $_ := set $pod "volumes" (concat $pod.volumes $volumes) }}
 {{- $_ := set $container "volumeMounts" (concat $container.volumeMounts $mounts) }}
-{{- $_ := set $container "args" (first $container.args | replace `--name "$HOSTNAME"` (print `--name "$HOSTNAME"` $options) | list) }}
+{{- $_ := set $container "args" (first $container.args | replace "exec raftchaos peer" (print "exec raftchaos peer" $options) | list) }}
+{{- end }}
+{{- if eq $resource.kind "StatefulSet" }}
+{{- $_ := set $resource.spec "replicas" (int $.Values.voters) }}
 {{- with $.Values.notifiers }}
 {{- include "raftchaos.addNotifiers" (list $resource.spec.template .) }}
 {{- end }}
