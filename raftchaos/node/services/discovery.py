@@ -28,7 +28,11 @@ class Discovery:
         self,
         containers: ContainerReader | None = None,
         proxies: Callable[[], Awaitable[Sequence[ProxyRecord]]] | None = None,
+        *,
+        is_alone_in_pod: bool = False,
     ) -> None:
+        """Create the discovery. A peer that `is_alone_in_pod`, as a voter in Kubernetes is, cannot miss a service."""
+        self._is_alone_in_pod = is_alone_in_pod
         self._proxies = proxies
         self._containers = containers or ContainerReader()
         self._slots = asyncio.Semaphore(MAX_WATCHES)
@@ -51,7 +55,8 @@ class Discovery:
                 stop.set()
                 thread.shutdown(wait=False)
         records = () if self._proxies is None else await self._proxies()
-        return replace(inventory, proxies=tuple(_describe_proxies(records)))
+        gaps = () if self._is_alone_in_pod else inventory.gaps
+        return replace(inventory, proxies=tuple(_describe_proxies(records)), gaps=gaps)
 
 
 def _describe_proxies(records: Sequence[ProxyRecord]) -> Iterator[LocalProxy]:

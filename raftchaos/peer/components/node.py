@@ -190,7 +190,7 @@ def _build_services(core: PeerCore, proxies: Callable[[], Awaitable[Sequence[Pro
 
     mapper = ServiceMapper(
         context.name,
-        Discovery(containers, proxies),
+        Discovery(containers, proxies, is_alone_in_pod=core.settings.kubernetes_auth and not kubernetes_node),
         nodes=lambda: context.state.nodes,
         watch_others=core.fanout.inventories,
     )

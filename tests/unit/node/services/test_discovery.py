@@ -1,4 +1,4 @@
-"""The limit on a peer's concurrent discoveries."""
+"""Tests of the limit on a peer's concurrent discoveries, and of their gaps."""
 
 import asyncio
 import threading
@@ -6,6 +6,7 @@ import threading
 import pytest
 
 from raftchaos.common.errors import Busy
+from raftchaos.faults.discovery.containers import ContainerReader
 from raftchaos.faults.results.service_map import MAX_WATCH_SECONDS
 from raftchaos.node.services.discovery import MAX_WATCHES, Discovery
 
@@ -24,3 +25,9 @@ async def test_watches_are_limited_and_end_when_they_are_cancelled() -> None:
         await asyncio.to_thread(thread.join, MAX_WATCH_SECONDS / 5)
         assert not thread.is_alive()
     assert (await discovery.watch(0)).services
+
+
+async def test_a_peer_that_is_alone_in_its_pod_reports_no_gaps(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)  # The containers then cannot be named, which is a gap.
+    assert (await Discovery(ContainerReader("node1")).watch(0)).gaps
+    assert not (await Discovery(ContainerReader("node1"), is_alone_in_pod=True).watch(0)).gaps
