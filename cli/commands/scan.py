@@ -56,7 +56,7 @@ lazy from raftchaos.scan.workflow.scan import Scan
 _MIN_COVERAGE_PERCENT: Final = 50
 """The default of `ScanPlan`, whose import would slow down `--help`."""
 _OPTION_GROUPS: Final = {
-    "What to send": ("--flow", "--url", "--header", "--application", "--webhook"),
+    "What to send": ("--flow", "--set-up", "--url", "--header", "--application", "--webhook"),
     "A whole API": ("--openapi", "--user", "--include", "--exclude", "--path-value", "--allow-writes"),
     "How the service runs": (
         "--compose",
@@ -188,6 +188,13 @@ class _ScanCommand(CommandWithConfig):
     "--verify",
     metavar="COMMAND|URL",
     help="Check your data after each trial. The command must exit with 0, or the URL respond with 2xx.",
+)
+@click.option(
+    "--set-up",
+    "set_up_steps",
+    metavar="'METHOD PATH'",
+    multiple=True,
+    help="A step of a flow that runs, but gets no faults, such as a login. `*` matches any text. Repeatable.",
 )
 @click.option(
     "--webhook",

@@ -53,6 +53,7 @@ _WORKER_OPTIONS: Final = ("done", "done_command", "recover_within", "exactly_onc
 _REQUEST_OPTIONS: Final = (
     "urls",
     "flows",
+    "set_up_steps",
     "headers",
     "application",
     "openapi",
@@ -82,6 +83,7 @@ class ScanOptions:
     docker_host: str
     urls: tuple[str, ...]
     flows: tuple[str, ...]
+    set_up_steps: tuple[str, ...]
     headers: tuple[str, ...]
     application: Path | None
     openapi: str | None
@@ -292,6 +294,8 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
             "--flow needs to know which connections lead to the service",
             hint="put the command that starts it after `--`, or add a request to the running service with --url",
         )
+    if options.set_up_steps and not options.flows and _read_application(options) is None:
+        raise UsageError("--set-up applies only to the steps of a flow", hint="add --flow, or leave it out")
     headers = dict(map(parse_header, options.headers))
     worker = _worker_plan(options)
     application = _read_application(options) if worker is None else None
@@ -328,6 +332,7 @@ def build_plan(options: ScanOptions, accepted: Sequence[AcceptedEntry], password
             outage_seconds=options.outage_duration,
             budget_seconds=budget_seconds,
             webhooks=options.webhooks,
+            set_up_steps=options.set_up_steps,
             tables=_table_overrides(options),
             stop_signal=signal.Signals[options.stop_signal],
             stop_grace_seconds=options.stop_grace_period,

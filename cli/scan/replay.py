@@ -30,6 +30,7 @@ _PUBLIC_OPTIONS: Final = frozenset(
         "allowed_traffic",
         "proxies",
         "webhooks",
+        "set_up_steps",
         "data_tables",
         "log_tables",
         "included",

@@ -113,6 +113,8 @@ class Gap(StrEnum):
     """An operation of an OpenAPI document writes, and the user has not allowed that."""
     EXCLUDED = "excluded"
     """The user's `--include` or `--exclude` leaves out an operation of an OpenAPI document."""
+    SET_UP_STEP = "set_up_step"
+    """The user's `--set-up` names a step of a flow."""
     CANNOT_BUILD = "cannot_build"
     """An OpenAPI document has no usable example of an operation."""
     NOT_REPEATABLE = "not_repeatable"
@@ -226,6 +228,7 @@ _GAP_KINDS: Final = {
     Gap.SIMILAR_FINDING: GapKind.OUT_OF_SCOPE,
     Gap.WRITES_NOT_ALLOWED: GapKind.OUT_OF_SCOPE,
     Gap.EXCLUDED: GapKind.OUT_OF_SCOPE,
+    Gap.SET_UP_STEP: GapKind.OUT_OF_SCOPE,
 }
 """The kinds of the gaps that are not `UNTESTED`. That is the default, so a new gap cannot allow a pass by oversight."""
 

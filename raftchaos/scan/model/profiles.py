@@ -274,6 +274,8 @@ class RequestTraits:
     has_delivery_id: bool = field(default=False, kw_only=True)
     flow: str | None = field(default=None, kw_only=True)
     """The name of the first step of its flow, or None if it has none."""
+    is_users_step: bool = field(default=False, kw_only=True)
+    """Whether it is a step of a flow that the user has written."""
     needed_steps: frozenset[str] = field(default=frozenset(), kw_only=True)
     next_step: NextStep = field(default=NextStep.NOTHING, kw_only=True)
 
@@ -519,6 +521,7 @@ def learn_profile(traits: RequestTraits, samples: Sequence[Sample], background: 
         is_webhook=traits.is_webhook,
         has_delivery_id=traits.has_delivery_id,
         flow=traits.flow,
+        is_users_step=traits.is_users_step,
         needed_steps=traits.needed_steps,
         next_step=traits.next_step,
         calls=tuple(sorted(regular.values(), key=lambda distinct: distinct.example.started_at)),

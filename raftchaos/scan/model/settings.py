@@ -39,6 +39,8 @@ class ScanSettings:
     """The longest time for which the dependency of a job is down. No trace shows when its retries have ended."""
     tables: TableOverrides = NO_OVERRIDES
     """The tables and columns whose roles the user has named."""
+    set_up_steps: tuple[str, ...] = ()
+    """Patterns for the names of the steps of the user's flows that run, but get no faults."""
 
     @property
     def quiet_seconds(self) -> float:

@@ -41,7 +41,7 @@ def sites(knowledge: Knowledge) -> dict[Site, JobCall | None]:
     """
     jobs_by_site: dict[Site, JobCall | None] = {}
     known_calls: set[CallKey] = set()
-    for profile in knowledge.working_profiles:
+    for profile in _without_set_up(knowledge):
         if _precedes_step(profile):
             jobs_by_site[Site(profile.name)] = None
         for job in job_calls(profile, knowledge):
@@ -51,6 +51,11 @@ def sites(knowledge: Knowledge) -> dict[Site, JobCall | None]:
             if job.is_certain:
                 known_calls.add(job.key)
     return jobs_by_site
+
+
+def _without_set_up(knowledge: Knowledge) -> list[RequestProfile]:
+    """Return the requests that a fault may follow. Shared steps are among them, since their later steps differ."""
+    return [profile for profile in knowledge.working_profiles if profile.name not in knowledge.set_up_steps]
 
 
 def job_calls(profile: RequestProfile, knowledge: Knowledge) -> list[JobCall]:
@@ -100,7 +105,7 @@ def _fullest_step(flow: str | None, knowledge: Knowledge) -> RequestProfile | No
 
     This is the last one, and if possible one that a read follows. A DELETE is chosen only if there is no other.
     """
-    steps = [profile for profile in knowledge.working_profiles if profile.flow == flow and _precedes_step(profile)]
+    steps = [profile for profile in _without_set_up(knowledge) if profile.flow == flow and _precedes_step(profile)]
     return max(
         reversed(steps),
         key=lambda step: (method_of(step.name) != "DELETE", step.next_step is NextStep.READ),

@@ -40,7 +40,8 @@ class ClientTrials:
         self._clients = _find_clients(profiles)
         self._sites: defaultdict[Hashable, list[tuple[RequestProfile, DistinctCall]]] = defaultdict(list)
         for profile, call in sorted(((each, call) for each in profiles for call in each.all_calls.values()), key=_rank):
-            self._sites[self._clients_at(profile, call)].append((profile, call))
+            if knowledge.gets_faults(profile.name, call.key):
+                self._sites[self._clients_at(profile, call)].append((profile, call))
         self._chosen: dict[Hashable, set[bytes]] = {}
 
     def select(

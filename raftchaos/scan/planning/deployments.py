@@ -49,10 +49,10 @@ _NO_CALL_TO_HOLD: Final = NotTested("no_call_to_hold", "add a request that calls
 
 def plan_trials(knowledge: Knowledge, dependencies: Sequence[str]) -> dict[Site, DeploymentTrial | Exemption]:
     """Return the trial for each site of a deployment, in the order of running, or the reason why the site has none."""
-    profiles = knowledge.working_profiles
+    profiles = knowledge.scanned_profiles
     if not profiles:
         return {}
-    available = knowledge.available_profiles or profiles
+    available = [profile for profile in profiles if profile.name not in knowledge.dropped_requests] or profiles
     plans: dict[Site, DeploymentTrial | Exemption] = {}
     for endpoint in _named(profiles, _READINESS_NAMES) or _named(profiles, _HEALTH_NAMES):
         for dependency in dependencies:
@@ -101,13 +101,15 @@ def _plan_readiness(site: Site, knowledge: Knowledge) -> DeploymentTrial | Exemp
         return _REQUIRED_BUT_NOT_PROBED if criticality is Criticality.REQUIRED else _NOT_PROBED
     if criticality is Criticality.UNKNOWN:
         return _PARTLY_NEEDED
-    users = [profile for profile in _working_requests(knowledge) if profile.may_use(site.dependency)]
+    scanned = (profile for profile in _working_requests(knowledge) if knowledge.gets_faults(profile.name))
+    users = [profile for profile in scanned if profile.may_use(site.dependency)]
     user = max(users, key=lambda profile: (profile.name not in knowledge.dropped_requests, profile.is_concurrent))
     return DeploymentTrial(site, user.name, criticality)
 
 
 def _working_requests(knowledge: Knowledge) -> list[RequestProfile]:
-    return [profile for profile in knowledge.working_profiles if profile.all_calls and not is_health_check(profile)]
+    profiles = (profile for profile in knowledge.working_profiles if profile.name not in knowledge.shared_steps)
+    return [profile for profile in profiles if profile.all_calls and not is_health_check(profile)]
 
 
 def _criticality(profile: RequestProfile, dependency: str, knowledge: Knowledge) -> Criticality:
@@ -119,12 +121,15 @@ def overall_criticality(dependency: str, knowledge: Knowledge) -> Criticality:
 
     A service that loses one of several external APIs is still of use. So a dependency is required only if all requests
     that call anything require it. For a database, it is enough that all requests which call the database require it.
+    What a set-up step needs is not known, so it keeps each dependency that it calls from being optional.
     """
     profiles = _working_requests(knowledge)
     criticalities = {_criticality(profile, dependency, knowledge) for profile in profiles}
     if criticalities - {Criticality.UNUSED} == {Criticality.OPTIONAL}:
         return Criticality.OPTIONAL
     if any(traits_of(call.protocol).is_database for profile in profiles for call in profile.calls_to(dependency)):
+        scanned = (profile for profile in profiles if knowledge.gets_faults(profile.name))
+        criticalities = {_criticality(profile, dependency, knowledge) for profile in scanned}
         criticalities -= {Criticality.UNUSED, Criticality.FALLBACK}
     return Criticality.REQUIRED if criticalities == {Criticality.REQUIRED} else Criticality.UNKNOWN
 

@@ -116,7 +116,7 @@ def conditional_trials(profile: RequestProfile, key: CallKey, knowledge: Knowled
 
 def relay_outages(knowledge: Knowledge) -> Iterator[Trial]:
     """Yield outages of the dependencies that get writes only some time after a request, as from an outbox."""
-    writers = [profile for profile in knowledge.working_profiles if profile.writes and not profile.is_batch_job]
+    writers = [profile for profile in knowledge.scanned_profiles if profile.writes and not profile.is_batch_job]
     calls = [call.example for call in knowledge.background_calls.values()]
     calls += [call.example for profile in writers for call in profile.other_calls]
     direct = {dependency for profile in knowledge.working_profiles for dependency in profile.dependencies}

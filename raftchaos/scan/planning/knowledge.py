@@ -28,6 +28,7 @@ from raftchaos.scan.model.profiles import (
     call_key,
     learn_profile,
 )
+from raftchaos.scan.model.request_patterns import matches_step
 from raftchaos.scan.model.roles import TableOverrides
 from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.model.trials import Pair, Trial
@@ -47,6 +48,7 @@ from raftchaos.scan.planning.observations import (
     SerialPair,
 )
 from raftchaos.scan.planning.releases import doubtful_transaction, expired_transaction
+from raftchaos.scan.planning.shared_steps import same_steps
 
 
 @dataclass(frozen=True)
@@ -96,6 +98,10 @@ class Knowledge:
     """The past trials in which a single call got no reply."""
     dropped_requests: set[str] = field(default_factory=set)
     """The requests that are no longer sent. They keep their profiles, so that their sites still count."""
+    set_up_steps: set[str] = field(default_factory=set)
+    """The steps that the user wants to run without faults."""
+    shared_steps: dict[str, str] = field(default_factory=dict)
+    """For each step that an earlier flow has too, the name under which it gets its faults there."""
     on_observation: Callable[[Observation], None] | None = None
     """Receives each observation, in order to record it."""
     _baselines: dict[str, CopyBaseline] = field(default_factory=dict)
@@ -109,13 +115,27 @@ class Knowledge:
 
     @cached_property
     def working_profiles(self) -> list[RequestProfile]:
-        """The profiles of the requests that succeed without faults. Only these are scanned."""
+        """The profiles of the requests that succeed without faults."""
         return [profile for profile in self.profiles.values() if profile.outcome.is_good]
 
     @property
     def available_profiles(self) -> list[RequestProfile]:
         """The profiles of the working requests that have not been dropped, and so can still be sent."""
         return [profile for profile in self.working_profiles if profile.name not in self.dropped_requests]
+
+    @property
+    def scanned_profiles(self) -> list[RequestProfile]:
+        """The profiles of the working requests that get faults."""
+        return [profile for profile in self.working_profiles if self.gets_faults(profile.name)]
+
+    def gets_faults(self, request: str, call: CallKey | None = None) -> bool:
+        """Return whether a request, or one of its calls, gets trials of its own.
+
+        A shared step gets them only at a call that it has not been seen to make in the earlier flow.
+        """
+        if request in self.shared_steps:
+            return call is not None and call not in self.profiles[self.shared_steps[request]].all_calls
+        return request not in self.set_up_steps
 
     def needs_dropped_request(self, trial: Trial) -> bool:
         """Return whether a trial can no longer run, because the service refuses one of the requests that it sends."""
@@ -171,7 +191,7 @@ class Knowledge:
                 self.client_libraries = dict(observation.client_libraries)
                 self._handshakes = observation.handshakes
             case NormalSends():
-                self.set_profile(self._profile_from(observation))
+                self._add_request(self._profile_from(observation))
             case ColdStart(request=request, startup_calls=startup_calls, sample=sample):
                 self.set_profile(with_cold_start(self.profiles[request], startup_calls, sample))
             case BackgroundWork(calls=calls):
@@ -191,6 +211,16 @@ class Knowledge:
                 self._repairs[result_of(history, self.profiles)] = repair
             case History():
                 self._note_trial(observation)
+
+    def _add_request(self, profile: RequestProfile) -> None:
+        is_named = any(matches_step(pattern, profile.name) for pattern in self.settings.set_up_steps)
+        if is_named and profile.is_users_step:
+            self.set_up_steps.add(profile.name)
+        elif not self.is_replay:  # A replay must find its trial wherever that was.
+            for other in same_steps(profile, self.working_profiles):
+                if self.gets_faults(other.name) and other.name not in self.dropped_requests:
+                    self.shared_steps.setdefault(profile.name, other.name)
+        self.set_profile(profile)
 
     def _note_trial(self, history: History) -> None:
         if history.trial.is_repetition:
@@ -288,11 +318,11 @@ class Knowledge:
         return [step for step in steps if step.flow == profile.flow]
 
     def first_user(self, dependency: str) -> RequestProfile | None:
-        """Return the first request that always calls a dependency, if possible an available and standalone one."""
+        """Return the first scanned request that always calls a dependency, if possible an available standalone one."""
         available = self.available_profiles
         standalone = (profile for profile in available if profile.is_concurrent)
         profiles = itertools.chain(standalone, available, self.working_profiles)
-        return next((profile for profile in profiles if profile.calls_to(dependency)), None)
+        return next((each for each in profiles if self.gets_faults(each.name) and each.calls_to(dependency)), None)
 
     def remember(self, history: History) -> None:
         """Add a trial that has taken effect, and the calls that it has revealed."""

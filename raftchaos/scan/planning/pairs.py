@@ -139,7 +139,18 @@ def pairs_from(profile: RequestProfile, knowledge: Knowledge) -> dict[Pair, Call
         pairs[Pair(profile.name, profile.name)] = shared[0]
     elif _fails_if_locked(profile, knowledge):
         pairs[Pair(profile.name, profile.name)] = writes[0]
-    return pairs
+    return {pair: call for pair, call in pairs.items() if _gets_races(pair, knowledge)}
+
+
+def _gets_races(pair: Pair, knowledge: Knowledge) -> bool:
+    """Return whether a pair has no set-up step, and is not one that an earlier flow has too."""
+    if not knowledge.set_up_steps.isdisjoint(pair.steps):
+        return False
+    earlier = knowledge.shared_steps.get(pair.earlier)
+    later = knowledge.shared_steps.get(pair.later)
+    if earlier is None or later is None:
+        return True
+    return Pair(earlier, later) not in pairs_from(knowledge.profiles[earlier], knowledge)
 
 
 def _fails_if_locked(profile: RequestProfile, knowledge: Knowledge) -> bool:

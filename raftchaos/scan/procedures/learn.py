@@ -204,6 +204,7 @@ def _traits_of(request: ScanRequest) -> RequestTraits:
         is_webhook=request.is_webhook,
         has_delivery_id=isinstance(request, Repeatable) and request.has_delivery_id,
         flow=None if step is None else step.flow,
+        is_users_step=step is not None and step.flow_name is not None,
         needed_steps=frozenset() if step is None else step.needed_steps,
         next_step=NextStep.NOTHING if step is None else step.next_step,
     )

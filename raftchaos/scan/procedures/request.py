@@ -129,6 +129,10 @@ class FlowStep(ScanRequest, Protocol):
         """The name of the first step of its flow."""
 
     @property
+    def flow_name(self) -> str | None:
+        """The name by which the user knows its flow, or None if the scan has built that."""
+
+    @property
     def needed_steps(self) -> frozenset[str]:
         """The names of the steps from whose responses this step takes a value, such as an ID."""
 

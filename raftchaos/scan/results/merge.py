@@ -108,10 +108,11 @@ def _options_of(result: ScanResult) -> dict[str, object]:
         "--timeout": shard.settings.timeout_seconds,
         "--data-table": set(shard.settings.tables.data),
         "--log-table": set(shard.settings.tables.logs),
+        "--set-up": set(shard.settings.set_up_steps),
         "--verify": shard.has_verification,
         # A shard that has run out of time may be repeated with more.
         "their options for recovery, webhooks or stopping": dataclasses.replace(
-            shard.settings, budget_seconds=0.0, startup_seconds=0.0, tables=NO_OVERRIDES
+            shard.settings, budget_seconds=0.0, startup_seconds=0.0, tables=NO_OVERRIDES, set_up_steps=()
         ),
     }
 

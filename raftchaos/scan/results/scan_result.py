@@ -332,6 +332,12 @@ class ScannedRequest(Record, frozen=True):
     leftover: Leftover | None = None
     """The most that the request has left behind in any trial."""
     effect: tuple[LearnedWrite, ...] = ()
+    flow: Text | None = None
+    """The user's flow of which it is a step, if any."""
+    same_as: Text | None = None
+    """The step of an earlier flow that does the same, and that gets the faults in its place."""
+    is_set_up: bool = False
+    """Whether `--set-up` names it, so that it gets no faults."""
 
 
 class SkippedRequest(Record, frozen=True):

@@ -374,6 +374,7 @@ def _parts_out_of_scope(result: ScanResult) -> Iterator[Reason]:
     subjects: list[tuple[str, str]] = [
         (gap, name) for gap, name in left_out if kind_of_gap(gap) is GapKind.OUT_OF_SCOPE
     ]
+    subjects += [(Gap.SET_UP_STEP, request.name) for request in result.requests if request.is_set_up]
     subjects += [(Gap.CHECK_SKIPPED, check) for check in result.skipped_checks]
     subjects += [(Gap.OTHER_PROGRAM, service.name) for service in result.left_out_services]
     remote = (entry for entry in result.untouched_destinations if entry.reason in OVERRIDABLE_REASONS)

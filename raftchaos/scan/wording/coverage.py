@@ -67,6 +67,8 @@ def dependency_matrix(result: ScanResult) -> DependencyMatrix:
     dependencies = tuple(dependency.name for dependency in result.dependencies)
     rows = []
     for request in result.requests:
+        if request.is_set_up or request.same_as is not None:
+            continue
         entries = {entry.dependency: entry for entry in request.dependencies}
         cells = (
             _matrix_cell(entries.get(name, DependencyCriticality(name, Criticality.UNKNOWN)), request)

@@ -21,6 +21,7 @@ from raftchaos.scan.wording.explanations import explain, explain_gap
 from raftchaos.scan.wording.left_behind import summarize_changes
 from raftchaos.scan.wording.reasons import count_accepted_reasons, may_advise_acceptance
 from raftchaos.scan.wording.sentences import paragraph
+from raftchaos.scan.wording.steps import count_steps_without_faults
 
 _MAX_NAME_BYTES: Final = 40
 """The length to which a name is shortened in the ending, so that the rest of its sentence still fits."""
@@ -49,9 +50,10 @@ def describe_ending(
 ) -> Ending:
     """Return the ending of a scan. `findings` and `suspicions` are those of its report."""
     action = next_action(result, decision)
+    coverage = paragraph(_describe_coverage(result), count_steps_without_faults(result.requests))
     return Ending(
         outcome=_describe_outcome(result, decision, findings, suspicions),
-        coverage=None if result.is_replay else _describe_coverage(result),
+        coverage=None if result.is_replay else coverage,
         changes=summarize_changes(result),
         reason=_describe_reason(result, decision),
         next_step=None if action is None else f"Next: {_describe_action(action, result, decision, findings)}.",

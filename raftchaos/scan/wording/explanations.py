@@ -153,6 +153,7 @@ _GAPS: Final = {
     Gap.TRAFFIC_NOT_ALLOWED: Explanation(
         "traffic to another machine lacked permission", "Add `--allow-traffic`, or turn it off"
     ),
+    Gap.SET_UP_STEP: Explanation("`--set-up` names it, so it gets no faults"),
     Gap.EXCLUDED: Explanation("`--include` or `--exclude` leaves it out"),
     Gap.SHARD_MISSING: Explanation("its report is missing"),
     Gap.NO_FAULT: Explanation("no fault has affected a call to it"),

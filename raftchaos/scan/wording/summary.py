@@ -40,6 +40,7 @@ from raftchaos.scan.wording.left_behind import describe_left_behind
 from raftchaos.scan.wording.reasons import describe_demands, describe_suspicions, report_reasons
 from raftchaos.scan.wording.refusals import describe_refusal
 from raftchaos.scan.wording.sentences import UNFINISHED_FLOW, describe_damage, format_times, paragraph
+from raftchaos.scan.wording.steps import describe_set_up_steps, describe_shared_steps
 from raftchaos.scan.wording.workers import trial_table
 
 _MAX_LISTED_RESTART_REASONS: Final = 2
@@ -84,7 +85,12 @@ def build_scan_report(
         suspicions=suspicions,
         matrix=dependency_matrix(ScanResult() if result.is_replay else result),
         trials=trial_table(result),
-        not_tested=(*map(describe_refusal, result.refusals), *describe_gaps(result), *describe_limits(result)),
+        not_tested=(
+            *map(describe_refusal, result.refusals),
+            *describe_gaps(result),
+            *describe_set_up_steps(result.requests),
+            *describe_limits(result),
+        ),
         untouched_destinations=describe_destinations(result.untouched_destinations),
         left_behind=describe_left_behind(result.changed_records, result.left_records, result.row_comparison),
         absent_findings=tuple(entry.as_reported() for entry in absent),
@@ -136,6 +142,7 @@ def _notes(result: ScanResult, decision: Decision, policy: Policy) -> tuple[str,
     if not result.is_replay:
         sentences += describe_coverage(result.coverage.values())
         sentences += [describe_uncounted_dependencies(result), _describe_operations(result.operations)]
+        sentences += describe_shared_steps(result.requests)
     lacks_time = any(case.reason == Gap.OUT_OF_TIME for case in result.cases)
     if lacks_time or any(reason.code == Gap.OUT_OF_TIME for reason in decision.obstacles):
         sentences.append(f"The scan ran out of time. To test more, {advise_on_time(result)}.")

@@ -24,7 +24,7 @@ from raftchaos.scan.inputs.plan import (
 )
 from raftchaos.scan.model.cases import Gap, ScanStopped
 from raftchaos.scan.model.outcomes import Outcome
-from raftchaos.scan.model.request_patterns import matches_request
+from raftchaos.scan.model.request_patterns import matches_request, matches_step
 from raftchaos.scan.planning.knowledge import Knowledge
 from raftchaos.scan.procedures.learn import Period
 from raftchaos.scan.results.left_behind import not_shown_by_rows
@@ -106,7 +106,7 @@ class ServiceRequests:
 
         Raises:
             ScanNotStarted: No request works, a flow or an included operation does not, or traffic is not allowed.
-            UsageError: A pattern of `--webhook` names no request.
+            UsageError: A pattern of `--webhook` or `--set-up` names no request.
         """
         if self.maker is not None:
             await self._make_first_flows(self.maker)
@@ -125,6 +125,7 @@ class ServiceRequests:
         self._ready.extendleft(reversed([new for new in own_sets if new.requests]))
         if not self._plan.is_dry_run:
             self._check_webhooks()
+            self._check_set_up_steps(own_sets)
 
     @property
     def _has_own_flows(self) -> bool:
@@ -192,6 +193,12 @@ class ServiceRequests:
         for pattern in self._plan.settings.webhooks:
             if not any(matches_request(pattern, name) for name in names):
                 raise start_errors.unknown_webhook_error(pattern, names)
+
+    def _check_set_up_steps(self, own_sets: Sequence[NewRequests]) -> None:
+        names = [request.name for new in own_sets for request in new.requests if isinstance(request, StepRequest)]
+        for pattern in self._plan.settings.set_up_steps:
+            if not any(matches_step(pattern, name) for name in names):
+                raise start_errors.unknown_set_up_error(pattern, names)
 
     async def take_next(self) -> NewRequests | None:
         """Return the next set before the first fault, or None if there is none. Raises like `prepare`."""

@@ -69,6 +69,12 @@ def unknown_webhook_error(pattern: str, request_names: Sequence[str]) -> UsageEr
     return UsageError(f"--webhook {pattern!r} names no request", hint=f"the requests are:{_listing(request_names)}")
 
 
+def unknown_set_up_error(pattern: str, step_names: Sequence[str]) -> UsageError:
+    """Return the error for a pattern of `--set-up` that matches none of the steps of the user's flows."""
+    hint = f"the steps are:{_listing(step_names)}" if step_names else "it applies only to the steps of your flows"
+    return UsageError(f"--set-up {pattern!r} names no step", hint=hint)
+
+
 def no_proxy_error(plan: ScanPlan) -> ScanNotStarted:
     """Return the error for a service whose connections are not captured, and that has no named proxy."""
     advice = "" if plan.starts_program else "put the command that starts your service after `--`, or "

@@ -92,7 +92,7 @@ class RequestLearning:
         )
         dependencies = self._evidence.dependencies()
         self._announced_dependencies = {dependency.name for dependency in dependencies}
-        requests = scanned_requests(knowledge, self._service.tracer.clients)
+        requests = scanned_requests(self._service)
         self._on_event(LearningFinished(dependencies, requests, may_have_more_requests=self._source is not None))
 
     # ---- Each flow
@@ -129,7 +129,7 @@ class RequestLearning:
         if new_requests is None or not source.has_more_requests:
             self._source = None
             self._note_last_requests()
-            requests = scanned_requests(self._knowledge, self._service.tracer.clients)
+            requests = scanned_requests(self._service)
             self._on_event(LastFlowLearned(len(requests)))
 
     def _note_sites(self, new_requests: NewRequests) -> None:
@@ -180,7 +180,7 @@ class RequestLearning:
             raise ScanStopped(Gap.INVARIANT_FAILS)
 
     def _assign_cases(self) -> None:
-        call_counts = {profile.name: len(profile.calls) for profile in self._knowledge.working_profiles}
+        call_counts = {profile.name: len(profile.calls) for profile in self._knowledge.scanned_profiles}
         longest_request = max(call_counts, key=call_counts.__getitem__, default=None)
         dependencies = list(self._service.tracer.clients)
         self._planner.assignment = ShardAssignment(self._shard, self._request_names, dependencies, longest_request)

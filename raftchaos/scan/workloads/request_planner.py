@@ -116,14 +116,14 @@ class RequestPlanner(Planner[Check, Trial]):
 
     def _exploratory_trials(self) -> Iterator[Trial]:
         knowledge = self._knowledge
-        for profile in knowledge.working_profiles:
+        for profile in knowledge.scanned_profiles:
             if self.assignment.owns_request(profile.name):
                 for procedure in self._procedures.values():
                     yield from procedure.plan(profile)
         if not self.needs_exploration:
             return
         needs_whole_matrix = self.precedes_deployment and self.assignment.needs_whole_matrix()
-        for profile in knowledge.working_profiles:
+        for profile in knowledge.scanned_profiles:
             if needs_whole_matrix or self.assignment.owns_request(profile.name):
                 yield from matrix.plan(profile, knowledge)
             if self.is_replay:  # A replay tests one call only, which a cache miss may have to reveal first.
@@ -134,7 +134,7 @@ class RequestPlanner(Planner[Check, Trial]):
                 yield trial
 
     def conditional_trials(self, site: Site) -> Iterable[Trial]:
-        if not site.request:
+        if not site.request or site.request in self._knowledge.set_up_steps:
             return []
         profile = self._knowledge.profiles[site.request]
         at_call = interruptions.conditional_trials(profile, (site.dependency, site.call), self._knowledge)

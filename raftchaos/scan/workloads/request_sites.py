@@ -6,6 +6,7 @@ from typing import Final
 
 from raftchaos.proxy.results.calls import CallKind
 from raftchaos.scan.checks.framework.check import Check, Plan
+from raftchaos.scan.model import check_names
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotApplicable, NotTested, Site
 from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.profiles import JobCall, Occurrence, RequestProfile
@@ -95,7 +96,13 @@ class RequestSites:
 
     def has_case(self, check: Check, site: Site) -> bool:
         """Return whether a check is asked about a site. A check whose faults follow a response has its own sites."""
-        return site in (self._call_sites if check.plan_after_response is None else self._later_sites)
+        if check.plan_after_response is not None:
+            return site in self._later_sites
+        if site not in self._call_sites:
+            return False
+        if check.name == check_names.RACE_CONDITION_PAIR and site.request in self._knowledge.shared_steps:
+            return True  # Its neighbors may differ from those in the earlier flow.
+        return self._knowledge.gets_faults(site.request, (site.dependency, site.call) if site.call else None)
 
     def plan(self, check: Check, site: Site) -> Plan:
         """Return a check's plan for a site, with a gap in the place of each trial that is impossible there."""

@@ -235,7 +235,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         if result.stopped_by is not None:
             undecided = {Site("", *key) for key in self._health_check.background.undecided_calls()}
             result = _with_untested_sites(result, undecided, result.stopped_by)
-        all_requests = scanned_requests(self._knowledge, self.tracer.clients)
+        all_requests = scanned_requests(self._service)
         requests = tuple(request for request in all_requests if self.assignment.owns_request(request.name))
         return replace(
             result,

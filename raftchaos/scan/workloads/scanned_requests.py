@@ -1,14 +1,14 @@
 """Describes for the result what a scan has learned about each request."""
 
-from collections.abc import Iterable
-
 from raftchaos.scan.planning import matrix
 from raftchaos.scan.planning.knowledge import Knowledge
+from raftchaos.scan.procedures.service import ScannedService
 from raftchaos.scan.results.scan_result import LearnedCall, LearnedWrite, Leftover, ScannedRequest
 
 
-def scanned_requests(knowledge: Knowledge, dependencies: Iterable[str]) -> tuple[ScannedRequest, ...]:
+def scanned_requests(service: ScannedService) -> tuple[ScannedRequest, ...]:
     """Return the normal behavior of each request, and what the failure of each dependency does to it."""
+    knowledge = service.knowledge
     return tuple(
         ScannedRequest(
             name=profile.name,
@@ -20,9 +20,12 @@ def scanned_requests(knowledge: Knowledge, dependencies: Iterable[str]) -> tuple
                 LearnedWrite(*write.key, write.count, write.rows, write.seconds_after_response is not None)
                 for write in profile.effect
             ),
-            dependencies=matrix.criticalities(profile, sorted(dependencies), knowledge),
+            dependencies=matrix.criticalities(profile, sorted(service.tracer.clients), knowledge),
             failing_combinations=matrix.failing_combinations(profile, knowledge),
             leftover=_leftover(profile.name, knowledge),
+            flow=service.steps[profile.name].flow_name if profile.is_users_step else None,
+            same_as=knowledge.shared_steps.get(profile.name),
+            is_set_up=profile.name in knowledge.set_up_steps,
         )
         for profile in knowledge.profiles.values()
     )

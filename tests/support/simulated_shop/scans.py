@@ -41,7 +41,10 @@ _SETTINGS: Final = ScanSettings(timeout_seconds=4.0, recovery_seconds=2.0)
 
 @dataclass
 class SimulatedShop:
-    """A running shop. A *flow* is a text with the names of one or more handlers, such as "open_order pay"."""
+    """A running shop. A *flow* is a text with the names of one or more handlers, such as "open_order pay".
+
+    A comma separates several flows.
+    """
 
     service: Shop
     database: Database
@@ -50,7 +53,11 @@ class SimulatedShop:
 
     def damaged_names(self, flow: str) -> set[str]:
         """Return the names whose data the handlers of a flow have damaged."""
-        return {name for handler in flow.split() for (name,) in self.database.query(DAMAGE_QUERIES[handler])}
+        return {
+            name
+            for handler in flow.replace(",", " ").split()
+            for (name,) in self.database.query(DAMAGE_QUERIES[handler])
+        }
 
     @property
     def response_count(self) -> int:
@@ -77,6 +84,7 @@ class SimulatedShop:
         start_timeout: float = _SETTINGS.startup_seconds,
         shard: Shard = WHOLE_SCAN,
         acceptance: Acceptance | None = None,
+        set_up_steps: tuple[str, ...] = (),
     ) -> ScanResult:
         """Scan a flow with some checks, or replay a finding. If it `verifies`, `damaged_names` serves as `--verify`.
 
@@ -92,21 +100,17 @@ class SimulatedShop:
         async def verify(request: web.BaseRequest) -> web.Response:
             return web.Response(status=500 if self.damaged_names(flow) else 200)
 
-        steps = tuple(map(_step, flow.split()))
-        declared = DeclaredRequest(f"{steps[-1].method} /{flow.split()[-1]}", f"http://{self._address}", steps)
-        (request,) = create_http_requests([declared], None, None)
-        await request.prepare()
-        assert (await request.warm_up(_SETTINGS.timeout_seconds)).is_good
         rate_limit = RateLimit()
         runner = FlowRunner(_SETTINGS.timeout_seconds, rate_limit)
-        requests: Sequence[ScanRequest] = [request]
-        if len(steps) > 1:
-            sequence = SequenceFlow(request, ())
-            requests = [StepRequest(runner, sequence, position) for position in range(len(steps))]
+        requests: list[ScanRequest] = []
+        for handlers in flow.split(","):
+            requests += await self._requests_of(handlers.split(), runner, [request.name for request in requests])
         async with http_server(verify) as address:
             verifier = Verifier(f"http://{address}/", settle_seconds=0.5) if verifies else None
             service = Service(requests, self.service, WarmUp(start_seconds), verifier=verifier, rate_limit=rate_limit)
-            settings = replace(_SETTINGS, budget_seconds=budget_seconds, startup_seconds=start_timeout)
+            settings = replace(
+                _SETTINGS, budget_seconds=budget_seconds, startup_seconds=start_timeout, set_up_steps=set_up_steps
+            )
             workload = RequestWorkload(self._dependencies, service, settings, shard=shard)
             selection = select_checks(Check, only=checks if replay is None else [*checks, replay.check])
             engine = Engine(
@@ -120,6 +124,17 @@ class SimulatedShop:
             result = await engine.run()
         await runner.clean_up()
         return result
+
+    async def _requests_of(self, handlers: list[str], runner: FlowRunner, taken_names: list[str]) -> list[ScanRequest]:
+        steps = tuple(map(_step, handlers))
+        declared = DeclaredRequest(f"{steps[-1].method} /{handlers[-1]}", f"http://{self._address}", steps)
+        (request,) = create_http_requests([declared], None, None)
+        await request.prepare()
+        assert (await request.warm_up(_SETTINGS.timeout_seconds)).is_good
+        if len(steps) == 1:
+            return [request]
+        sequence = SequenceFlow(request, taken_names)
+        return [StepRequest(runner, sequence, position) for position in range(len(steps))]
 
 
 def _step(handler: str) -> SequenceRequest:

@@ -95,6 +95,10 @@ class Flow(Protocol):
     """A flow, of which at most one run is in progress."""
 
     @property
+    def name(self) -> str:
+        """The name by which the user knows it."""
+
+    @property
     def addresses(self) -> AddressLog:
         """The mail addresses that its runs have sent and received."""
 
@@ -463,6 +467,7 @@ class StepRequest:
         self.first_send = description.first_send
         self.addresses = flow.addresses
         self.flow = next(step.name for step in flow.steps if step.is_scanned)
+        self.flow_name = flow.name if flow.is_written_by_user else None
         self.needed_steps = frozenset(flow.steps[each].name for each in description.needed_positions)
         self.next_step = NextStep.NOTHING
         if flow.is_written_by_user and position + 1 < len(flow.steps):

@@ -52,6 +52,7 @@ class SequenceFlow:
             )
             for position, (request, role) in enumerate(zip(single_requests, roles, strict=True))
         ]
+        self.name = declared.name
         self.is_written_by_user = not declared.roles
         self.failure: Outcome | None = None
         self.addresses = sequence.addresses

@@ -201,3 +201,9 @@ async def test_an_included_operation_of_a_later_flow_must_work_before_the_scan_s
     with pytest.raises(ScanNotStarted, match="--include names POST /teams"):
         async with started(api, operations=OperationOptions(included=("POST /orders", "POST /teams"))):
             pass
+
+
+async def test_set_up_must_name_a_step_of_the_users_flows(api: DocumentedApi) -> None:
+    with pytest.raises(UsageError, match="--set-up 'POST /orders' names no step"):
+        async with started(api, settings=ScanSettings(set_up_steps=("POST /orders",))):
+            pass

@@ -16,6 +16,7 @@ class ImpatientFlow:
     unique_values = ()
     has_given_up = False
     is_written_by_user = True
+    name = "flow"
 
     def __init__(self, timeout: float) -> None:
         self.clock = 0.0
