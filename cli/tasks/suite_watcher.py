@@ -39,7 +39,7 @@ class OverdueError(Exception):
 class _ReportFile(msgspec.Struct):
     """The part of a suite's report in JSON that the view of its run lacks."""
 
-    reports: list[TaskReport]
+    reports: "list[TaskReport]"
 
 
 @dataclass(slots=True)

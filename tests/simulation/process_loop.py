@@ -293,7 +293,8 @@ class ProcessLoop(asyncio.AbstractEventLoop):
                 future.set_result(result)
 
     async def create_server(self, protocol_factory: Any, host: Any = None, port: Any = None, **_: Any) -> Any:
-        return self.network.listen(self, f"{host}:{port}", protocol_factory)
+        (only_host,) = [host] if isinstance(host, str) else host  # A simulated machine has one address.
+        return self.network.listen(self, f"{only_host}:{port}", protocol_factory)
 
     async def create_connection(self, protocol_factory: Any, host: Any = None, port: Any = None, **_: Any) -> Any:
         return await self.network.connect(self, f"{host}:{port}", protocol_factory)

@@ -1,8 +1,9 @@
 """Check each task that a suite run starts against the log, without trusting what the run has noted.
 
-A cell gets a second task only if its first could not tell. The tasks of suite runs never overlap, and none starts after
-a halt or a cancellation, outside its window, or without its lease. No service is restarted without the consent. A
-cell starts only if the version of its suite that was saved last lists it, and a complete run has left out none.
+A cell gets a second task only if its first could not tell. Only the planned cells of two suites overlap, and only if
+they have no service in common. No task starts after a halt or a cancellation, outside its window, or without its lease.
+No service is restarted without the consent. A cell starts only if the version of its suite that was saved last lists
+it, and a complete run has left out none.
 """
 
 from collections import Counter, defaultdict
@@ -27,7 +28,8 @@ class SuiteCheck:
         self._world = cluster.world
         self._tasks: dict[tuple[str, str], list[str]] = defaultdict(list)
         """The tasks of each run and experiment."""
-        self._all_tasks: set[str] = set()
+        self._footprints: dict[str, set[str] | None] = {}
+        """The suite and the services of each task, or None for a handwritten cell, which may reach anything."""
         self._stopped: set[str] = set()
         self._renewed_ms: dict[str, int] = {}
         self._suites: dict[str, ResolvedSuite] = {}
@@ -73,11 +75,14 @@ class SuiteCheck:
         name = task.orchestration.name
         earlier_tasks = self._tasks[run.id, name]
         lease_ends_ms = self._renewed_ms[run.id] + 1000 * SUITE_LEASE_SECONDS
+        footprint = _footprint(suite, task)
+        others = [self._footprints[other] for other in before.tasks if other in self._footprints]
+        is_apart = all(footprint and other and footprint.isdisjoint(other) for other in others)
         problems = {
             "after a halt or a cancellation": run.id in self._stopped,
             "outside its window": run.window_ends_ms is not None and task.submitted_ms >= run.window_ends_ms,
             "without its lease": run.options.is_attended and task.submitted_ms >= lease_ends_ms,
-            "beside another task of a suite": not self._all_tasks.isdisjoint(before.tasks),
+            "beside a task that it may disturb": name != RESTART and not is_apart,
             "without the consent to a restart": name == RESTART and not suite.may_restart_services,
             "although its suite does not list it": name != RESTART and name not in _listed(suite, "slow", "errors"),
             "although its cell needs no further task": name != RESTART and not _may_follow(before, earlier_tasks),
@@ -93,7 +98,9 @@ class SuiteCheck:
         if self._first_terms.setdefault(run.id, before.term) != before.term:
             self.counts["task of a later leader"] += 1
         earlier_tasks.append(task.id)
-        self._all_tasks.add(task.id)
+        self._footprints[task.id] = footprint
+        if others:
+            self.counts["task beside another"] += 1
 
     def _check_end(self, state: ClusterState, run: SuiteRun) -> None:
         self.counts[f"end {run.stop_reason or 'complete'}"] += 1
@@ -109,6 +116,14 @@ class SuiteCheck:
         has_tested = any(self._tasks[run.id, entry.experiment] for entry in run.entries)
         if run.outcome is not None and run.outcome.exit_code == 0 and not has_tested:
             self._world.violated("SUITE", f"{run.id} has passed without a task of its own")
+
+
+def _footprint(suite: ResolvedSuite, task: Task) -> set[str] | None:
+    experiment = task.orchestration
+    if experiment.cell is None:  # A restart.
+        return {suite.name}
+    is_planned = suite.experiment(experiment.name) is None
+    return {suite.name, experiment.cell.service, str(experiment.cell.dependency)} if is_planned else None
 
 
 def _listed(suite: ResolvedSuite, *events: str) -> set[str]:
