@@ -5,6 +5,7 @@ Each test has one shell in its own network and PID namespaces, so the documented
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -166,8 +167,8 @@ def test_a_cell_fails_and_passes_after_the_fix(home: Path) -> None:
     links, failed_matrix, apology, passed_matrix = fenced_blocks(page, "text")
     (become_root,) = shell_commands(introduction(page))
     sections = (shell_commands(page_section(page, title)) for title in re.findall(r"^## (.*)", page, re.MULTILINE))
-    start_shop, (*discover, init), (run, visit), restart_and_run, clean_up = sections
-    (quoted_advice,) = re.findall(r'a likely cause: "(.*?)"', page)
+    start_shop, (*discover, init), (run, visit), restart_and_run, clean_up, (locate_report,) = sections
+    (quoted_advice,) = re.findall(r'The fix below the matrix says to "(.*?)"', page)
 
     with open_shell(home, "sh", "-c", become_root.removeprefix("sudo ")) as shell:
         shell.run(f"cd {REPOSITORY_ROOT}", *start_shop)
@@ -183,4 +184,7 @@ def test_a_cell_fails_and_passes_after_the_fix(home: Path) -> None:
         apply_diff(folder / "shop.py", fenced_block(page, "diff"))
         assert_shows(shell.run(*restart_and_run), passed_matrix)
         shell.run(*clean_up)
-        assert not folder.exists()
+        report = Path.from_uri(shell.run(locate_report).strip()).read_text()
+        shutil.rmtree(folder)
+    for expected in ("Requests keep failing", quoted_advice, 'class="plot"'):
+        assert expected in report
