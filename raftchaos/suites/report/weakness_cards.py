@@ -59,12 +59,16 @@ def card(number: int, weakness: Weakness, cells: Sequence[MatrixCell], reports: 
         *_advice(weakness),
         model.HtmlOnly(model.Folded("If that does not help", [other_causes], "hint")),
         model.note((Strong("Evidence:"), " ", weakness.evidence)),
+    ]
+    proof: list[Block] = [
+        _chart(worst, reports),
+        *_history(worst),
         model.note(f"{count_of(len(cells), 'test')} failed for this cause:" if len(cells) > 1 else ""),
         BulletList(tests, "hint tests", max_open_items=_MAX_OPEN_TESTS),
     ]
     return model.Section(
         tuple(title),
-        [model.Group(story, "story"), model.Group([_chart(worst, reports), *_history(worst)], "proof")],
+        [model.Group(story, "story"), model.Group(proof, "proof")],
         anchor=anchor_of(number),
         css_class="weakness observed" if weakness.is_accepted else "weakness failed",
     )
