@@ -62,15 +62,15 @@ async def test_a_run_shows_its_progress_and_then_its_failures(cluster: SuiteClus
 async def test_a_suite_that_has_not_run_shows_earlier_failures_and_its_gaps(
     cluster: SuiteCluster, served: ServedPeers
 ) -> None:
-    cluster.service_map = system_of({"shop": ["db", "cache"]})
-    by_hand = planned_suite({"shop": {"dependencies": ["db"]}})
-    cluster.script[SLOW] = [FAILS]
+    cluster.service_map = system_of({"shop/web": ["shop/db", "shop/cache"], "bank/api": ["bank/db"]})
+    by_hand = planned_suite({"shop/web": {"dependencies": ["shop/db"]}})
+    cluster.script["shop-web-shop-db-slow"] = [FAILS]
     cluster.complete(by_hand)
     save(cluster, SavedSuite(by_hand))
     status = await status_of(cluster, served)
     assert (status.phase, status.last_run, status.notes) == ("Saved", None, None)
-    assert [remark.cell for remark in status.failed_cells or ()] == ["shop → db, slow"]
-    assert status.untested == ["shop → cache"]
+    assert [remark.cell for remark in status.failed_cells or ()] == ["shop/web → shop/db, slow"]
+    assert status.untested == ["shop/web → shop/cache"]
 
 
 async def test_a_skipped_run_shows_its_reason_until_another_has_run(cluster: SuiteCluster, served: ServedPeers) -> None:
@@ -98,8 +98,9 @@ async def test_a_run_that_has_tested_nothing_says_why(cluster: SuiteCluster, ser
 
 
 async def test_a_long_list_is_cut_and_still_counted(cluster: SuiteCluster, served: ServedPeers) -> None:
-    cluster.service_map = system_of({"shop": ["db", *(f"other{number}" for number in range(MAX_LISTED + 5))]})
-    suite = planned_suite({"shop": {"dependencies": ["db"]}})
+    others = [f"shop/other{number}" for number in range(MAX_LISTED + 5)]
+    cluster.service_map = system_of({"shop/web": ["shop/db", *others]})
+    suite = planned_suite({"shop/web": {"dependencies": ["shop/db"]}})
     cluster.complete(suite)
     save(cluster, SavedSuite(suite))
     status = await status_of(cluster, served)
