@@ -124,8 +124,9 @@ def _time_parts(plan: SuitePlanView, *, may_restart_services: bool) -> list[Rend
     if not plan.cells:
         return []
     cells = count_of(len(plan.cells), "cell")
+    duration = format_duration(plan.estimated_seconds)
     parts: list[RenderableType] = [
-        f"A full pass over {cells} takes about {format_duration(plan.estimated_seconds)}, and longer if some fail.",
+        f"A full pass over {cells} takes about {duration}, plus 2 to 3 min for each that newly fails.",
         *limit_parts(plan.window_seconds, may_restart_services=may_restart_services),
     ]
     if plan.runs_per_pass > 1 and plan.refusal is None:

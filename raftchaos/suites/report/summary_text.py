@@ -241,11 +241,11 @@ def _describe_restart(restart: RestartView) -> str:
     return f"After {restart.experiment}, a restart of {service} {ending} (task {restart.task})."
 
 
-def describe_gaps(view: SuiteRunView, max_names: int | None = None) -> list[str]:
-    """Return the sentences on the differences between a suite and the running system, with up to `max_names` each."""
+def describe_gaps(view: SuiteRunView) -> list[str]:
+    """Return the sentences on the differences between a suite and the running system."""
     sentences = []
     if view.untested:
-        names = _list_parts(view.untested[:max_names], view.counts.untested)
+        names = _list_parts(view.untested, view.counts.untested)
         remedy = "To add the experiments, repeat `raftchaos init`."
         if view.covers_system:
             remedy = "`raftchaos init --all` adds them to the suite's file, where `never` and `skip` can exclude them."
@@ -253,7 +253,7 @@ def describe_gaps(view: SuiteRunView, max_names: int | None = None) -> list[str]
     elif view.counts.untested:
         sentences.append(f"Untested: {view.counts.untested} of the services and links.")
     if view.gone:
-        names = _list_parts(view.gone[:max_names], len(view.gone))
+        names = _list_parts(view.gone, len(view.gone))
         remedy = "remove them from `services` in the suite's file" if view.covers_system else "delete the experiments"
         sentences.append(f"Gone: {names}. If that is intended, {remedy}.")
     if view.covers_system and view.has_details and view.progress is None and not view.is_compared:
