@@ -9,6 +9,7 @@ import logging
 import threading
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping
+from itertools import chain
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -36,6 +37,7 @@ from raftchaos.measurements.traffic_bucket import (
     decode_start_time,
 )
 from raftchaos.node.context import PeerContext
+from raftchaos.proxy.results.effects import proxies_among
 from raftchaos.verdicts.evaluation.samples import TaskSample
 from raftchaos.verdicts.task_records.client_traffic import (
     FaultTimes,
@@ -78,6 +80,21 @@ class _TaskObservations(NamedTuple):
 
 def _copy_seconds(seconds_by_selector: TrafficBySelector) -> TrafficBySelector:
     return {selector: tuple(seconds) for selector, seconds in seconds_by_selector.items()}
+
+
+def _visible_to_readers(
+    totals: tuple[RecordedOperation, ...], observations: _TaskObservations
+) -> tuple[RecordedOperation, ...]:
+    """Return the totals that a task's record may have.
+
+    Every reader of a namespace sees the reports of its tasks, whereas this node's proxies also relay the calls of other
+    namespaces. So a namespace's task on pods keeps only the totals of the proxies that it has targeted.
+    """
+    experiment = observations.state.tasks[observations.task].orchestration
+    if not (experiment.namespace and experiment.targets_pods):
+        return totals
+    own_proxies = set(proxies_among(chain.from_iterable(observations.targets.values())))
+    return tuple(total for total in totals if total.proxy in own_proxies)
 
 
 class _OperationTotals:
@@ -324,7 +341,11 @@ class ReportStore:
             observations.listen_addresses,
             observations.state.redirects_of(observations.task),
         )
-        return replace(summary, operations=observations.operations, proxy_calls=observations.proxy_calls)
+        return replace(
+            summary,
+            operations=_visible_to_readers(observations.operations, observations),
+            proxy_calls=_visible_to_readers(observations.proxy_calls, observations),
+        )
 
     def _path(self, task: str) -> Path:
         return self._folder / f"{task}.msgpack"

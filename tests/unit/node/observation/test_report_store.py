@@ -9,14 +9,16 @@ import pytest
 
 from raftchaos.common import limits
 from raftchaos.common.counters.histogram import LogHistogram
+from raftchaos.faults.spec.resolved import Pod, PodRule
 from raftchaos.measurements.call_units import CallUnit
+from raftchaos.measurements.operations import Operation
 from raftchaos.measurements.traffic_bucket import LOAD, REQUEST, PendingRequests, RequestTotals, TrafficBucket
 from raftchaos.node.observation import report_store
 from raftchaos.node.observation.report_store import ReportStore
 from raftchaos.probes.spec.load_parameters import LoadParameters
 from raftchaos.probes.spec.resolved import ResolvedLoad, ResolvedProbe
 from raftchaos.verdicts.evaluation.samples import ProbeSample, ProbeSource, TaskSample
-from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, probe
+from tests.support.core.state_machine_driver import StateMachineDriver, orchestration, probe, step
 from tests.support.probe_results import STATUS_503
 
 _ALL_TRAFFIC = ResolvedProbe("few fail", "traffic", {}, {"maxErrorRate": 0.01})
@@ -183,3 +185,23 @@ async def test_the_baseline_excludes_traffic_under_earlier_faults(tmp_path: Path
     record = await harness.store.read("u")
     assert record is not None
     assert sum(traffic.requests for traffic in record.traffic) == 57
+
+
+@pytest.mark.parametrize(("namespace", "proxies"), [("shop", {"web"}), ("", {"web", "ledger.bank:db"})])
+async def test_the_readers_of_a_namespace_get_only_the_calls_that_its_task_has_intercepted(
+    tmp_path: Path, namespace: str, proxies: set[str]
+) -> None:
+    harness = StoreHarness(tmp_path)
+    pod_step = step("one", pod_rules=(PodRule("shop"),), pods=(Pod("shop", "web-1", "uid", "web", "n1"),))
+    harness.driver.accept("t", orchestration("parallel", pod_step, namespace=namespace))
+    harness.driver.until(lambda: any(run.active_ms for run in harness.driver.state.runs.values()))
+    names = ("web", "ledger.bank:db")
+    bucket = TrafficBucket(
+        1,
+        proxies={name: RequestTotals(2, 0, LogHistogram(), PendingRequests()) for name in names},
+        operations=[Operation(name, "SELECT accounts", 2, 0, LogHistogram()) for name in names],
+    )
+    harness.on_bucket(bucket.encode())
+    record = await harness.store.read_unfinished("t", harness.driver.now_ms)
+    assert record is not None
+    assert {each.proxy for each in record.operations} == {each.proxy for each in record.proxy_calls} == proxies
