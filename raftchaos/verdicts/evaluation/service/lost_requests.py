@@ -22,7 +22,7 @@ from raftchaos.verdicts.evaluation.service.answers import is_health_check
 from raftchaos.verdicts.evaluation.service.records import SECOND_MS, Evidence, Second, between, is_observed
 
 _MIN_REQUESTS: Final = 5
-"""The fewest requests that support a pass. The shortest replacement is watched for about twice as many seconds."""
+"""The fewest answered requests that support a pass. The shortest replacement is watched for twice as many seconds."""
 _FAILURE_P_VALUE: Final = 0.01
 _DOUBT_P_VALUE: Final = 0.2
 """For requests that failed before too, a surplus between these two bounds leaves the result unknown."""
@@ -80,6 +80,8 @@ class _Testimony(NamedTuple):
     kind: _Kind
     name: str
     total: int
+    answered: int
+    """The requests that have not failed. Only those show that the service has served during the replacement."""
     lost: int
     """The failures on routes where they are more than usual."""
     doubtful: int
@@ -126,8 +128,8 @@ def judge_replacement(seen: Observations, start_ms: int, end_ms: int, until_ms: 
     own_requests = _request_counts(between(seen.own_seconds, 0, start_ms), start_ms)
     has_clients = any(count.total for count in own_requests)
     reaching = [*calls.values(), *(checks if has_clients else ())]
-    busiest = max(reaching, key=lambda testimony: testimony.total, default=None)
-    if busiest is not None and busiest.total >= _MIN_REQUESTS:
+    busiest = max(reaching, key=lambda testimony: testimony.answered, default=None)
+    if busiest is not None and busiest.answered >= _MIN_REQUESTS:
         return Evidence(ServiceCause.NO_REQUEST_LOST, busiest.name, total=busiest.total)
     if not has_clients and seen.last_job_done_ms > end_ms:
         return Evidence(ServiceCause.WORK_RESUMED)
@@ -141,12 +143,14 @@ def _hear(kind: _Kind, name: str, counts: Iterable[_Count], start_ms: int, until
         if count.at_ms <= until_ms:
             by_route[count.route].append(count)
     total = 0
+    failed = 0
     doubtful = 0
     losses: list[_Count] = []
     for route_counts in by_route.values():
         before = [count for count in route_counts if count.at_ms <= start_ms]
         during = [count for count in route_counts if count.at_ms > start_ms]
         total += sum(count.total for count in during)
+        failed += sum(count.failed for count in during)
         p_value = _chance_of_usual_failures(before, during)
         if p_value < _FAILURE_P_VALUE:
             losses += [count for count in during if count.failed]
@@ -154,7 +158,8 @@ def _hear(kind: _Kind, name: str, counts: Iterable[_Count], start_ms: int, until
             doubtful += sum(count.failed for count in during)
     times_ms = [count.at_ms for count in losses]
     duration_ms = max(times_ms) - min(times_ms) + SECOND_MS if losses else 0
-    return _Testimony(kind, name, total, sum(count.failed for count in losses), doubtful, duration_ms)
+    lost = sum(count.failed for count in losses)
+    return _Testimony(kind, name, total, answered=total - failed, lost=lost, doubtful=doubtful, duration_ms=duration_ms)
 
 
 def _chance_of_usual_failures(before: Sequence[_Count], during: Sequence[_Count]) -> float:

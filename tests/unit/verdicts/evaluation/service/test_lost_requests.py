@@ -110,3 +110,8 @@ def test_a_caller_that_is_silent_or_partly_observed_supports_no_pass() -> None:
     assert judge(seconds(activity(link()))).cause is ServiceCause.NO_WITNESS
     assert judge(seconds(CLIENT)[:38]).cause is ServiceCause.NOT_OBSERVED
     assert judge(seconds(replace(CLIENT, is_incomplete=True))).cause is ServiceCause.NOT_OBSERVED
+
+
+def test_calls_that_fail_all_the_time_support_no_pass() -> None:
+    never_answered = activity(link(answered_calls=0, lost_calls=5), background_calls=5)
+    assert judge(seconds(never_answered)).cause is ServiceCause.NO_WITNESS
