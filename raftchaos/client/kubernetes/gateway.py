@@ -9,10 +9,11 @@ from raftchaos.client.endpoints import NotSentError, Passage
 from raftchaos.client.kubernetes.kubectl import Json, Kubectl
 from raftchaos.client.kubernetes.login import UserLogin, create_login, login_file, read_login, store_login
 from raftchaos.client.kubernetes.port_forward import PortForward
-from raftchaos.common.errors import NotFound, RaftchaosError, Unauthenticated
+from raftchaos.common.errors import NotFound, RaftchaosError, Refused, Unauthenticated
 from raftchaos.common.identity.kubernetes_login import DEFAULT_NAMESPACE_HEADER
 from raftchaos.common.identity.service_accounts import AUTHORITIES_CONFIG_MAP, AUTHORITIES_KEY, NAMESPACE
 from raftchaos.common.network.kubernetes import is_pod_ready
+lazy from raftchaos.common.identity.certificates import trusted_clusters
 
 _API_PORT: Final = 7480
 _VOTER_PODS: Final = {f"raftchaos-{n}.raftchaos.{NAMESPACE}.svc:{_API_PORT}": f"raftchaos-{n}" for n in range(7)}
@@ -42,7 +43,7 @@ class KubernetesGateway:
         self._forwards_lock = threading.Lock()
         self._forwards: dict[str, PortForward] = {}
         user_info = kubectl.run("auth", "whoami", "--output=json", may_prompt=True)["status"]["userInfo"]
-        self._authorities: str | None
+        self._may_have_new_authorities = False
         self._authorities, pods = self._read_installation()
         ready_first = sorted(pods, key=lambda pod: not is_pod_ready(pod))
         addresses_by_pod = {pod: address for address, pod in _VOTER_PODS.items()}
@@ -78,7 +79,7 @@ class KubernetesGateway:
             if login is not None and passage.headers["Authorization"].endswith(login.secret):
                 self._login = None
         elif _is_caused_by(error, ssl.SSLCertVerificationError):
-            self._authorities = None  # The CA has been rotated.
+            self._may_have_new_authorities = True
         elif (forward := self._forwards.get(address)) and forward.local_address == passage.address:
             forward.close()  # kubectl keeps listening after its pod has been replaced.
 
@@ -91,13 +92,27 @@ class KubernetesGateway:
     def _credentials(self) -> tuple[str, str]:
         """Return the secret of a fresh login, and the certificate authorities of the peers."""
         with self._login_lock:
+            if self._may_have_new_authorities:
+                self._authorities = self._read_rotated_authorities()
+                self._may_have_new_authorities = False
             login = self._login
             if login is None or not login.is_fresh:
                 login = self._log_in()
                 self._login = login
-            authorities = self._authorities or self._read_installation()[0]
-            self._authorities = authorities
-            return login.secret, authorities
+            return login.secret, self._authorities
+
+    def _read_rotated_authorities(self) -> str:
+        """Return the peers' current CAs. Raises `Refused` if they are those of another cluster.
+
+        kubectl reads the kubeconfig anew each time, and the files of different clusters often name their context alike.
+        """
+        authorities, _ = self._read_installation()
+        if trusted_clusters(authorities.encode()).isdisjoint(trusted_clusters(self._authorities.encode())):
+            raise Refused(
+                f"{self.name} now leads to another cluster than when this command began",
+                hint="restore your kubeconfig, or start the command again",
+            )
+        return authorities
 
     def _log_in(self) -> UserLogin:
         login = create_login(self._kubectl)

@@ -195,6 +195,11 @@ def cluster_of(certificate: x509.Certificate) -> str | None:
     return str(units[0].value) if units and is_cluster_ca else None
 
 
+def trusted_clusters(authorities: bytes) -> set[str]:
+    """Return the cluster ID of each CA (PEM), which outlasts its replacement, or the fingerprint of an external CA."""
+    return {cluster_of(authority) or fingerprint_of(authority) for authority in load_certificates(authorities)}
+
+
 @dataclass(frozen=True, slots=True)
 class Validity:
     """The validity period of a certificate, in seconds since the Unix epoch."""

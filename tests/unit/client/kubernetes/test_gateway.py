@@ -10,7 +10,12 @@ from raftchaos.client.endpoints import NotSentError
 from raftchaos.client.kubernetes import gateway as gateway_module
 from raftchaos.client.kubernetes.gateway import KubernetesGateway
 from raftchaos.common.errors import Unauthenticated
+from raftchaos.common.identity.certificates import CertificateAuthority, certificate_to_pem
 from raftchaos.common.identity.kubernetes_login import LOGIN_SECONDS, signing_request_name
+
+FIRST_CA, ROTATED_CA, OTHER_CLUSTERS_CA = (
+    certificate_to_pem(CertificateAuthority.create(cluster).certificate).decode() for cluster in ("one", "one", "two")
+)
 
 
 @dataclass
@@ -18,7 +23,7 @@ class KubectlModel:
     context: str = "staging"
     namespace: str = "shop"
     user: str = "ann"
-    authorities: str = "the first CA"
+    authorities: str = FIRST_CA
     readiness: tuple[bool, ...] = (True,)
     signing_requests: list[str] = field(default_factory=list)
 
@@ -75,7 +80,7 @@ def test_commands_share_a_login_only_as_the_same_user_of_the_same_peers(tmp_path
     first = login_of(KubernetesGateway(KubectlModel(), tmp_path))
     assert login_of(KubernetesGateway(KubectlModel(), tmp_path)) == first
     assert login_of(KubernetesGateway(KubectlModel(user="bob"), tmp_path)) != first
-    assert login_of(KubernetesGateway(KubectlModel(authorities="another CA"), tmp_path)) != first
+    assert login_of(KubernetesGateway(KubectlModel(authorities=OTHER_CLUSTERS_CA), tmp_path)) != first
 
 
 @pytest.mark.parametrize("damage", [lambda file: file.write_text("{"), lambda file: file.chmod(0o644)])
@@ -101,11 +106,26 @@ def test_requests_that_fail_together_cause_one_repair_of_the_part_that_has_faile
     passage = gateway.open(address)
     untrusted = NotSentError("the certificate is not trusted")
     untrusted.__cause__ = ssl.SSLCertVerificationError()
-    kubectl.authorities = "the second CA"
+    kubectl.authorities = ROTATED_CA
     progress = []
     for error in (Unauthenticated("no such login"), untrusted, NotSentError("connection reset")):
         for _ in range(2):
             gateway.repair(address, passage, error)
             repaired = gateway.open(address)
         progress.append((len(kubectl.signing_requests), repaired.authorities, len(forwards)))
-    assert progress == [(2, "the first CA", 1), (2, "the second CA", 1), (2, "the second CA", 2)]
+    assert progress == [(2, FIRST_CA, 1), (2, ROTATED_CA, 1), (2, ROTATED_CA, 2)]
+
+
+def test_a_command_does_not_follow_the_name_of_its_context_to_another_cluster():
+    kubectl = KubectlModel()
+    gateway = KubernetesGateway(kubectl, None)
+    [address] = gateway.addresses
+    untrusted = NotSentError("the certificate is not trusted")
+    untrusted.__cause__ = ssl.SSLCertVerificationError()
+    kubectl.authorities = OTHER_CLUSTERS_CA
+    gateway.repair(address, gateway.open(address), untrusted)
+    for _ in range(2):
+        with pytest.raises(NotSentError, match="now leads to another cluster"):
+            gateway.open(address)
+    kubectl.authorities = FIRST_CA
+    assert gateway.open(address).authorities == FIRST_CA
