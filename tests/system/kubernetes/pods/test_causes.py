@@ -43,7 +43,14 @@ class Page(http.server.BaseHTTPRequestHandler):
 
 http.server.ThreadingHTTPServer(("", 8080), Page).serve_forever()
 """
-_CUSTOMER = "while sleep 0.3; do busybox wget -q -T 3 -O /dev/null http://orders/page; done"
+_CUSTOMER = """
+import contextlib, time, urllib.request
+
+while True:
+    with contextlib.suppress(OSError):
+        urllib.request.urlopen("http://orders/page", timeout=3).read()
+    time.sleep(0.3)
+"""
 _NEEDS_WEB = {"httpGet": {"path": "/healthz", "port": 8080}, "periodSeconds": 2, "timeoutSeconds": 5}
 _LISTENS = {"tcpSocket": {"port": 8080}, "periodSeconds": 1}
 
@@ -51,7 +58,7 @@ _LISTENS = {"tcpSocket": {"port": 8080}, "periodSeconds": 1}
 @pytest.fixture(scope="module", autouse=True)
 def customer(shop: PodShop, pods: PodCluster) -> Iterator[None]:
     shop.serve("orders")
-    shop.deploy("customer", 1, container={"command": ["sh", "-c", _CUSTOMER], "readinessProbe": None})
+    shop.deploy("customer", 1, container={"command": ["python3", "-c", _CUSTOMER], "readinessProbe": None})
     yield
     pods.kubectl("-n", NAMESPACE, "delete", "deployment/customer", "service/orders")
 
