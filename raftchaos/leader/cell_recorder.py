@@ -65,15 +65,19 @@ class CellRecorder:
     async def record(self, task: str, definition: CellDefinition) -> None:
         """Judge a task's cell, and store the result together with the history that it leads to."""
         term = self._peer.state.term
-        encoded_summary = self._peer.state.finished_tasks.get(task)
-        summary = None if encoded_summary is None else decode_summary(encoded_summary)
+        summary = self._summary_of(task)
         judged = None if summary is None else await self._try_to_judge(definition, summary)
         # Meanwhile, a later task may have become the latest of the cell.
         history = None
         if cell := awaiting_cell(self._peer.state.cells, task):
-            history, judged = add_result(cell, summary, judged, now_ms=int(1000 * self._peer.clock.wall()))
+            earlier = None if cell.history.latest is None else self._summary_of(cell.history.latest.task)
+            history, judged = add_result(cell, summary, judged, int(1000 * self._peer.clock.wall()), earlier)
         encoded_cell = None if judged is None else encode_cell(judged)
         await self._peer.write(RecordCellResult(term, task, history, encoded_cell or NOT_JUDGED))
+
+    def _summary_of(self, task: str) -> FinishedTask | None:
+        encoded_summary = self._peer.state.finished_tasks.get(task)
+        return None if encoded_summary is None else decode_summary(encoded_summary)
 
     async def _try_to_judge(self, definition: CellDefinition, summary: FinishedTask) -> JudgedCell | None:
         position = position_of(definition)

@@ -30,12 +30,17 @@ class RecordedResult(NamedTuple):
 
 
 def add_result(
-    cell: StoredCell, summary: FinishedTask | None, judged: JudgedCell | None, now_ms: int
+    cell: StoredCell,
+    summary: FinishedTask | None,
+    judged: JudgedCell | None,
+    now_ms: int,
+    earlier: FinishedTask | None = None,
 ) -> RecordedResult:
     """Add a cell's latest task to its history. If that could not be judged, only a failure counts.
 
     Args:
         summary: The task, or None if it has left the cluster's history.
+        earlier: The same for the cell's task before that.
     """
     result = _result_of(cell, summary, judged.judgment if judged else None, now_ms)
     history = cell.history
@@ -47,7 +52,7 @@ def add_result(
         history, weakening = compare_figures(history, judged.judgment, version, result.ended_ms)
         judged = replace(judged, judgment=replace(judged.judgment, weakening=weakening))
     if summary is not None and (is_conclusive or _has_taken_its_time(summary)):
-        history = _with_duration(history, cell, summary)
+        history = _with_duration(history, summary, earlier)
     return RecordedResult(_with_result(history, cell, judged, result, is_conclusive=is_conclusive), judged)
 
 
@@ -56,7 +61,8 @@ def amend_result(
 ) -> CellHistory:
     """Return the history of a cell whose latest result a restart has completed. It still counts as one result."""
     history = cell.history
-    if restart is not None and history.duration_ms is not None:
+    is_timed = summary is not None and _has_taken_its_time(summary)
+    if restart is not None and is_timed and history.duration_ms is not None:
         history = replace(history, duration_ms=history.duration_ms + _duration_ms(restart))
     assert history.latest is not None
     result = _result_of(cell, summary, judged.judgment, history.latest.ended_ms)
@@ -86,17 +92,19 @@ def _has_taken_its_time(summary: FinishedTask) -> bool:
     return summary.has_injected and summary.status not in (TaskStatus.CANCELLED, TaskStatus.HALTED)
 
 
-def _with_duration(history: CellHistory, cell: StoredCell, summary: FinishedTask) -> CellHistory:
+def _with_duration(history: CellHistory, summary: FinishedTask, earlier: FinishedTask | None) -> CellHistory:
     """Return the history with the time of a further task. A repetition adds to that of the first attempt."""
-    run_started_ms = cell.definition.run_started_ms
-    is_repetition = (
-        summary.independence is not None  # Only the task of a suite run has that.
-        and history.latest is not None
-        and run_started_ms is not None
-        and history.latest.ended_ms >= run_started_ms
-    )
-    earlier_ms = (history.duration_ms or 0) if is_repetition else 0
+    earlier_ms = 0
+    if earlier is not None and _are_of_one_run(earlier, summary):
+        # After an attempt that has ended before its faults, the history still has the time of an earlier run.
+        earlier_ms = (history.duration_ms or 0) if _has_taken_its_time(earlier) else _duration_ms(earlier)
     return replace(history, duration_ms=earlier_ms + _duration_ms(summary))
+
+
+def _are_of_one_run(first: FinishedTask, second: FinishedTask) -> bool:
+    if first.independence is None or second.independence is None:  # Only the task of a suite run has that.
+        return False
+    return first.independence.run == second.independence.run
 
 
 def _result_of(

@@ -35,6 +35,19 @@ def test_the_estimate_is_what_the_last_run_took_with_its_restarts_and_repetition
     assert estimate(cluster, longer_outage) > 600, "the history of an edited cell is no guide"
 
 
+def test_a_run_that_has_waited_for_another_with_the_same_cells_does_not_add_to_their_times() -> None:
+    cluster = SuiteCluster()
+    cluster.service_map = system_of(SHOP)
+    cluster.planned_seconds = 10
+    suite = planned_suite(SHOP)
+    cluster.begin(suite, "first")
+    cluster.begin(suite, "second")
+    cluster.wait("first")
+    one_run_seconds = estimate(cluster, suite)
+    cluster.wait("second")
+    assert estimate(cluster, suite) == pytest.approx(one_run_seconds, abs=3)
+
+
 @pytest.mark.parametrize(
     ("has_audit", "measured_seconds"),
     [
