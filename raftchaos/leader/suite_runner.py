@@ -205,7 +205,7 @@ class SuiteRunner:
         return None if watch is None else watch.service_map
 
     async def _watch_and_remember(self) -> ServiceMap | None:
-        """Watch the running system, and store what is new about the services that no run is testing."""
+        """Watch the running system, and store what is new, except what the faults of other runs may have caused."""
         under_test = turns.services_under_test(self._peer.state)
         try:
             service_map = await self._support.watch_services()
@@ -214,9 +214,8 @@ class SuiteRunner:
             return None
         under_test |= turns.services_under_test(self._peer.state)
         try:
-            for command in memory_commands(self._peer.state.seen_services, service_map, self._now_ms()):
-                if services := tuple(service for service in command.services if service.name not in under_test):
-                    await self._peer.write(replace(command, services=services))
+            for command in memory_commands(self._peer.state.seen_services, service_map, self._now_ms(), under_test):
+                await self._peer.write(command)
         except (Refused, UsageError) as error:  # Another watch would be refused too.
             LOGGER.warning("could not store what a suite has seen of the running system: %s", error.message)
             return None

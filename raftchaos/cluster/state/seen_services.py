@@ -66,6 +66,12 @@ class SeenService(Record, frozen=True, omit_defaults=True):
     controller: PodController | None = None
     has_volumes: bool = False
     """Whether its pods can write to volumes that outlast them."""
+    other_calls: tuple[ServiceName, ...] = ()
+    """The dependencies that get no cells, since they were seen only behind a proxy of raftchaos or during a fault."""
+    ports: tuple[Count, ...] = ()
+    """The lowest TCP ports on which it listens."""
+    unix_sockets: tuple[str, ...] = ()
+    """The paths of some Unix sockets that it was seen to serve or to be connected to, unless it runs in pods."""
 
 
 SeenServices = Mapping[str, SeenService]

@@ -6,7 +6,7 @@ host name all stay known when a later watch misses them.
 
 import copy
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from ipaddress import ip_address
 from typing import Final
 
@@ -28,27 +28,47 @@ from raftchaos.suites.planning.service_plan import ERROR_FAULTS
 DAY_MS: Final = 86_400_000
 _MAX_ADDRESSES: Final = 32
 _MAX_ALIASES: Final = 16
+_MAX_PORTS: Final = 16
+_MAX_UNIX_SOCKETS: Final = 8
 _MAX_COMMAND_BYTES: Final = limits.MAX_COMMAND_BYTES // 2
 
 
-def remember(seen: SeenServices, service_map: ServiceMap, now_ms: int) -> dict[str, SeenService]:
-    """Return what is known of all services after a further watch."""
+def remember(
+    seen: SeenServices, service_map: ServiceMap, now_ms: int, under_test: Collection[str] = ()
+) -> dict[str, SeenService]:
+    """Return what is known of all services after a further watch.
+
+    Args:
+        under_test: The services that may have felt a fault. The watch adds only which services they have called.
+    """
     day = now_ms // DAY_MS
     links_by_service: dict[str | None, list[ServiceLink]] = defaultdict(list)
-    for link in filter(_can_get_faults, service_map.links):
+    for link in filter(_leads_to_other_server, service_map.links):
         links_by_service[link.service].append(link)
     running = {service.name: service for service in service_map.services if _can_be_listed(service.name)}
-    updated = {name: _unseen(earlier, service_map) for name, earlier in seen.items() if name not in running}
+    updated = {
+        name: earlier if name in under_test else _unseen(earlier, service_map)
+        for name, earlier in seen.items()
+        if name not in running
+    }
     for name, service in running.items():
-        updated[name] = _seen_service(service, links_by_service[name], seen.get(name), day)
+        links = links_by_service[name]
+        if name not in under_test:
+            # Behind a proxy, the packets go to that instead, so a fault on the dependency would miss them.
+            known = _seen_service(service, [link for link in links if link.proxy is None], seen.get(name), day)
+            updated[name] = _with_other_calls(known, (link for link in links if link.proxy is not None))
+        elif name in seen:
+            updated[name] = _with_other_calls(seen[name], (link for link in links if link.dependency in running))
     return updated
 
 
-def memory_commands(seen: SeenServices, service_map: ServiceMap, now_ms: int) -> Iterator[RecordSeenServices]:
-    """Yield the commands that store what a watch has added. There are none if it has seen nothing new that day."""
+def memory_commands(
+    seen: SeenServices, service_map: ServiceMap, now_ms: int, under_test: Collection[str] = ()
+) -> Iterator[RecordSeenServices]:
+    """Yield the commands that store what `remember` adds. There are none if a watch has seen nothing new that day."""
     batch: list[SeenService] = []
     batch_bytes = 0
-    for service in remember(seen, service_map, now_ms).values():
+    for service in remember(seen, service_map, now_ms, under_test).values():
         if service == seen.get(service.name):
             continue
         size = len(pack(service))
@@ -62,9 +82,9 @@ def memory_commands(seen: SeenServices, service_map: ServiceMap, now_ms: int) ->
         yield RecordSeenServices(tuple(batch))
 
 
-def _can_get_faults(link: ServiceLink) -> bool:
-    """Return whether a link leads to another server that is up. Behind a proxy, the packets go to that instead."""
-    is_other_server = link.dependency not in (link.service, OWN_SERVICE) and link.proxy is None
+def _leads_to_other_server(link: ServiceLink) -> bool:
+    """Return whether a link leads to another server that is up."""
+    is_other_server = link.dependency not in (link.service, OWN_SERVICE)
     is_up = link.dependency_kind is not DependencyKind.NOT_LISTENING
     return is_other_server and is_up and _can_be_listed(link.dependency)
 
@@ -85,6 +105,7 @@ def _seen_service(
 ) -> SeenService:
     nodes = service.nodes
     on_first_node = (instance.container for instance in service.instances if instance.node == nodes[0])
+    ports = {address.port for instance in service.instances for address in instance.addresses}
     return SeenService(
         name=service.name,
         kind=service.kind,
@@ -99,7 +120,23 @@ def _seen_service(
         bound_services=_bound_services(service, earlier),
         controller=service.controller,
         has_volumes=service.has_volumes,
+        other_calls=() if earlier is None else earlier.other_calls,
+        ports=tuple(sorted(ports)[:_MAX_PORTS]),
+        unix_sockets=_unix_sockets(service, earlier),
     )
+
+
+def _with_other_calls(service: SeenService, links: Iterable[ServiceLink]) -> SeenService:
+    names = {*service.other_calls, *(link.dependency for link in links)} - {link.dependency for link in service.links}
+    return replace(service, other_calls=tuple(sorted(names)[:MAX_SERVICE_DEPENDENCIES]))
+
+
+def _unix_sockets(service: MappedService, earlier: SeenService | None) -> tuple[str, ...]:
+    if service.kind is ServiceKind.WORKLOAD:  # The same path is another socket in each pod.
+        return ()
+    paths = sorted(path for instance in service.instances for path in instance.unix_sockets)
+    latest = list(dict.fromkeys([*paths, *(() if earlier is None else earlier.unix_sockets)]))
+    return tuple(sorted(latest[:_MAX_UNIX_SOCKETS]))
 
 
 def _bound_services(service: MappedService, earlier: SeenService | None) -> tuple[str, ...]:

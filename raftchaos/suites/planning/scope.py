@@ -4,22 +4,29 @@ Two suites with disjoint scopes cannot change each other's results. That is clai
 scope if discovery has not seen one of its services, or if an experiment may reach or measure anything else.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from itertools import filterfalse
 from typing import Final, NamedTuple
 from urllib.parse import urlsplit
 
+from raftchaos.cluster.state.seen_services import SeenService
 from raftchaos.common.network.address import is_loopback
 from raftchaos.experiments.cells import FaultKind
 from raftchaos.experiments.resolved import ResolvedOrchestration, SafetyLimits
 from raftchaos.experiments.suites import ResolvedSuite
+from raftchaos.faults.results.inventory import ServiceKind
 from raftchaos.faults.spec.registry import traits_of
 from raftchaos.faults.spec.resolved import ResolvedFault
 from raftchaos.suites.planning.discovery_memory import SeenSystem
 from raftchaos.suites.planning.suite_cells import PlannedSource, SuiteCell
-from raftchaos.suites.planning.system_programs import is_raftchaos, is_system_program
+from raftchaos.suites.planning.system_programs import is_raftchaos, is_system_program, is_tunnel
 
 _DEFAULT_PORTS: Final = {"http": 80, "https": 443}
+_PLATFORM_SOCKET: Final = re.compile(r"/(dbus|nscd|sss|containerd|podman)/|/docker\.sock$")
+"""The Unix sockets that unrelated services of a host have in common."""
 
 type Scope = frozenset[str]
 """The full names of services and dependencies, and the HOST:PORT of each server that a check calls."""
@@ -34,6 +41,14 @@ class _Reach(NamedTuple):
     """The dependencies that its faults name, and the services that it watches."""
     servers: set[tuple[str, int]]
     """The hosts and ports that its checks call."""
+
+
+class _CallGraph(NamedTuple):
+    """The neighbors of each service and dependency, by every kind of evidence."""
+
+    dependencies: dict[str, set[str]]
+    dependents: dict[str, set[str]]
+    """Its callers, and the services that systemd takes down with it."""
 
 
 def suite_scope(suite: ResolvedSuite, cells: Iterable[SuiteCell], system: SeenSystem) -> Scope | None:
@@ -58,9 +73,24 @@ def suite_scope(suite: ResolvedSuite, cells: Iterable[SuiteCell], system: SeenSy
         servers |= reach.servers
     for host, port in servers:
         used |= system.names_of_address(f"{'localhost' if is_loopback(host) else host}:{port}")
-        used |= {system.full_name(host)} & system.services.keys()
-    harmed = _closure(harmed, lambda name: [*system.callers_of(name), *system.bound_to(name)], system)
-    return frozenset(_closure(harmed | used, lambda name: _dependencies_of(name, system), system))
+        used |= _possible_servers(host, port, system)
+    graph = _call_graph(system)
+    return frozenset(_closure(_closure(harmed, graph.dependents, system) | used, graph.dependencies, system))
+
+
+def _possible_servers(host: str, port: int, system: SeenSystem) -> set[str]:
+    """Return the service that a check names or, if its host names none, all that may answer it."""
+    in_cluster, is_cluster_name, _ = f"{host}.".partition(".svc.")
+    name = system.full_name(in_cluster if is_cluster_name else host)
+    if name in system.services:
+        return {name}
+    if named := {seen.name for seen in system.services.values() if name in seen.aliases}:
+        return named
+    if is_cluster_name:
+        namespace = in_cluster.rpartition(".")[2]
+        return {other for other in system.services if other.startswith(f"{namespace}/")}
+    listeners = (seen for seen in system.services.values() if port in seen.ports)
+    return {seen.name for seen in listeners if seen.kind is not ServiceKind.WORKLOAD and not _is_platform(seen)}
 
 
 def _reach_of(cell: SuiteCell) -> _Reach | None:
@@ -114,22 +144,39 @@ def _servers(value: object) -> Iterator[tuple[str, int]]:
                 yield from _servers(item)
 
 
-def _dependencies_of(service: str, system: SeenSystem) -> list[str]:
-    """Return what a service calls. A server without a peer has the addresses too by which others may know it."""
-    return [name for link in system.links_of(service) for name in (link.dependency, *link.addresses)]
+def _call_graph(system: SeenSystem) -> _CallGraph:
+    graph = _CallGraph(defaultdict(set), defaultdict(set))
+    holders: dict[tuple[str, str], set[str]] = defaultdict(set)
+    for name, seen in system.services.items():
+        # A server without a peer has the addresses too by which others may know it.
+        called = {each for link in seen.links for each in (link.dependency, *link.addresses)}
+        for dependency in (*called, *seen.other_calls):
+            graph.dependencies[name].add(dependency)
+            graph.dependents[dependency].add(name)
+        graph.dependents[name].update(seen.bound_services)
+        for path in filterfalse(_PLATFORM_SOCKET.search, seen.unix_sockets):
+            for node in seen.nodes:
+                holders[node, path].add(name)
+    for names in holders.values():  # Any of them may be the socket's server.
+        for name in names:
+            graph.dependencies[name] |= names
+            graph.dependents[name] |= names
+    return graph
 
 
-def _closure(names: set[str], neighbors: Callable[[str], Iterable[str]], system: SeenSystem) -> set[str]:
-    """Return some names with all that can be reached from them, without passing through the platform.
-
-    Prometheus calls every service, and every service calls the name server, but neither carries a fault to another.
-    """
+def _closure(names: set[str], neighbors: Mapping[str, set[str]], system: SeenSystem) -> set[str]:
+    """Return some names with all that can be reached from them, without passing through the platform."""
     reached = set(names)
     pending = list(names)
     while pending:
-        for name in neighbors(pending.pop()):
+        for name in neighbors.get(pending.pop(), ()):
             seen = system.services.get(name)
-            if name not in reached and (seen is None or not (is_raftchaos(seen) or is_system_program(seen))):
+            if name not in reached and (seen is None or not _is_platform(seen)):
                 reached.add(name)
                 pending.append(name)
     return reached
+
+
+def _is_platform(service: SeenService) -> bool:
+    """Return whether a service carries no fault to another, like Prometheus, which calls all, or the name server."""
+    return is_raftchaos(service) or (is_system_program(service) and not is_tunnel(service))

@@ -31,6 +31,7 @@ _HOST_AGENTS: Final = """
     datadog-agent* zabbix-agent* zabbix_agent* filebeat metricbeat fluent-bit fluentd otelcol*
 """
 _INTERACTIVE_CLIENTS: Final = "bash sh curl wget nc socat git git-* kubectl psql redis-cli mongosh"
+_TUNNELS: Final = frozenset({"ssh", "autossh", "socat", "nc"})
 _PATTERNS: Final = " ".join(
     (_OPERATING_SYSTEM, _REMOTE_ACCESS, _CONTAINER_PLATFORM, _HOST_AGENTS, _INTERACTIVE_CLIENTS)
 ).split()
@@ -43,6 +44,11 @@ def is_system_program(service: SeenService | MappedService) -> bool:
         return True
     name = service.name.rpartition("/")[2]
     return _SYSTEM_NAME.match(name) is not None
+
+
+def is_tunnel(service: SeenService) -> bool:
+    """Return whether a service is a system program that passes the calls of its clients on to another service."""
+    return service.name in _TUNNELS
 
 
 def is_raftchaos(service: SeenService | MappedService) -> bool:

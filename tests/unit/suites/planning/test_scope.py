@@ -6,8 +6,11 @@ import pytest
 from msgspec.structs import replace
 
 from raftchaos.common.identity.impersonation import Confinement, Impersonation
+from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.experiments.suites import ResolvedSuite
 from raftchaos.experiments.validation.loader import parse_submission
+from raftchaos.faults.results.inventory import ServiceKind
+from raftchaos.faults.results.service_map import ServiceMap
 from raftchaos.suites.planning.discovery_memory import SeenSystem, remember
 from raftchaos.suites.planning.scope import Scope, suite_scope
 from raftchaos.suites.planning.suite_cells import cell_document, suite_cells
@@ -17,8 +20,23 @@ SHOP = {"shop": ["db"]}
 
 
 def scope_in(calls: dict[str, list[str]], suite: ResolvedSuite) -> Scope | None:
-    seen = remember({}, system_of(calls), 0)
+    return scope_after([system_of(calls)], suite)
+
+
+def scope_after(watches: list[ServiceMap], suite: ResolvedSuite) -> Scope | None:
+    seen = {}
+    for service_map in watches:
+        seen = remember(seen, service_map, 0)
     return suite_scope(suite, suite_cells(suite, seen, {}), SeenSystem(seen))
+
+
+def with_service(service_map: ServiceMap, name: str, **changes: Any) -> ServiceMap:
+    services = (replace(service, **changes) if service.name == name else service for service in service_map.services)
+    return replace(service_map, services=tuple(services))
+
+
+def with_instance(service_map: ServiceMap, name: str, **changes: Any) -> ServiceMap:
+    return with_service(service_map, name, instances=(replace(service_map.services[0].instances[0], **changes),))
 
 
 def handwritten(**changes: Any) -> ResolvedSuite:
@@ -63,6 +81,50 @@ def test_a_check_adds_its_server_however_it_is_declared(url: str, parts: set[str
         handwritten(steadyState=[{"name": "page", "type": "http", "parameters": {"url": url}}]),
     ]
     assert [scope_in({**SHOP, "mail": ["queue"]}, suite) for suite in suites] == [{"shop", "db", *parts}] * 3
+
+
+@pytest.mark.parametrize("host", ["127.0.0.1", "10.0.0.5", "www.example"])
+def test_a_check_may_call_any_service_that_listens_on_its_port(host: str) -> None:
+    service_map = system_of({**SHOP, "mail": ["queue"], "wiki": []})
+    service_map = with_instance(service_map, "mail", addresses=(TcpAddress("10.0.0.5", 8080),))
+    scope = scope_after([service_map], planned_suite(SHOP, checks=[{"url": f"http://{host}:8080/"}]))
+    assert scope & {"mail", "queue", "wiki"} == {"mail", "queue"}
+
+
+@pytest.mark.parametrize(
+    ("host", "servers"),
+    [
+        ("smtp.team", {"team/mail"}),
+        ("smtp.team.svc.cluster.local", {"team/mail"}),
+        ("unknown.team.svc", {"team/mail", "team/wiki"}),
+    ],
+)
+def test_a_check_may_call_a_workload_by_the_name_of_its_kubernetes_service(host: str, servers: set[str]) -> None:
+    service_map = system_of({**SHOP, "team/mail": [], "team/wiki": [], "other/blog": []})
+    for name, aliases in {"team/mail": ("smtp.team",), "team/wiki": (), "other/blog": ()}.items():
+        service_map = with_service(service_map, name, kind=ServiceKind.WORKLOAD, aliases=aliases)
+    scope = scope_after([service_map], planned_suite(SHOP, checks=[{"url": f"http://{host}/"}]))
+    assert scope == {"shop", "db", f"{host}:80", *servers}
+
+
+def test_calls_through_a_proxy_of_raftchaos_count_even_if_a_later_watch_misses_them() -> None:
+    proxied = system_of({"front": ["shop"], "shop": ["cache"]}, proxy="proxy")
+    watches = [proxied, system_of({**SHOP, "front": [], "cache": []})]
+    assert scope_after(watches, planned_suite(SHOP)) == {"front", "shop", "db", "cache"}
+
+
+def test_services_that_share_a_unix_socket_call_each_other() -> None:
+    service_map = system_of({**SHOP, "nginx": [], "mail": [], "wiki": []})
+    for name, path in {"shop": "/run/shop.sock", "nginx": "/run/shop.sock", "mail": "/run/mail.sock"}.items():
+        service_map = with_instance(service_map, name, unix_sockets=(path,))
+    for name in ("shop", "wiki"):
+        paths = (*service_map.services_named(name)[0].instances[0].unix_sockets, "/run/dbus/system_bus_socket")
+        service_map = with_instance(service_map, name, unix_sockets=paths)
+    assert scope_after([service_map], planned_suite(SHOP)) == {"nginx", "shop", "db"}
+
+
+def test_a_tunnel_carries_a_fault_to_its_callers() -> None:
+    assert "front" in scope_in({**SHOP, "front": ["socat"], "socat": ["shop"]}, planned_suite(SHOP))
 
 
 @pytest.mark.parametrize(

@@ -113,7 +113,7 @@ def test_a_run_does_not_pass_an_older_one_that_waits(cluster: SuiteCluster) -> N
 def test_a_save_that_joins_two_running_suites_makes_the_younger_wait_without_using_its_window(
     cluster: SuiteCluster,
 ) -> None:
-    checks = [{"url": "http://front.example/"}]
+    checks = [{"url": "https://front.example/"}]
     begin_all(cluster, suite_for("shop", checks=checks))
     cluster.advance(8)
     window = {"windowSeconds": 300}
@@ -151,6 +151,16 @@ def test_a_watch_does_not_remember_what_the_fault_of_another_run_does(cluster: S
     seen = cluster.state.seen_services
     assert cluster.view("mail").status is SuiteRunStatus.RUNNING
     assert (seen["shopdb"].is_gone, len(seen["mail"].links)) == (False, 2)
+
+
+def test_a_run_waits_if_its_own_watch_sees_that_a_service_under_test_calls_it(cluster: SuiteCluster) -> None:
+    begin_all(cluster, suite_for("shop"))
+    cluster.advance(5)
+    cluster.service_map = system_of({**CALLS, "shop": ["shopdb", "mail"]})
+    begin_all(cluster, suite_for("mail"))
+    cluster.advance(3)
+    assert cluster.view("mail").progress.waiting_for_run == "shop"
+    assert len(cluster.state.seen_services["shop"].links) == 1, "a call during a fault gets no cells"
 
 
 def _memory_commands(cluster: SuiteCluster) -> list[c.RecordSeenServices]:
