@@ -20,6 +20,7 @@ from raftchaos.cli.options import (
     scoped_client_options,
 )
 from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
+from raftchaos.cli.peers.kubernetes_intent import check_context_is_meant
 from raftchaos.cli.tasks.stop_task import stop_task
 from raftchaos.cli.tasks.task_reports import report_to_show
 from raftchaos.cli.views.dry_run import preview_parts
@@ -205,6 +206,7 @@ def inject(
     parameters = _parse_parameters(settings)
     if speaks_http:
         parameters[SPEAKS_HTTP_PARAMETER] = True
+    check_context_is_meant(peers, has_cluster_names=bool(nodes) or "/" in str(parameters.get("service", "")))
     name_remote_cluster(peers)
     if "service" in parameters and not nodes:
         targets: Json = {"count": 1}

@@ -22,7 +22,7 @@ def command(allow_run: bool, peers: str) -> None:
     """Serve the Model Context Protocol on stdin and stdout, until stdin is closed.
 
     An MCP client can list, explain, validate, preview and watch experiments, as the user who is logged in here. This
-    command needs the extra `raftchaos[mcp]`.
+    command needs the extra `raftchaos[mcp]`. With --allow-run, a Kubernetes context needs --peer kubernetes.
 
     \b
     Examples:
@@ -38,7 +38,8 @@ def command(allow_run: bool, peers: str) -> None:
             "the package mcp (version 2 or later) is not installed", hint="pip install 'raftchaos[mcp]'"
         ) from None
     packages.load()
-    peer_addresses, credentials = select_cluster(peers)
+    # An assistant may start this command before the user's peer runs, and nobody would see where its faults go.
+    peer_addresses, credentials = select_cluster(peers, try_kubernetes=not allow_run)
     scan_tools = ScanTools(DEFAULT_CONFIG) if DEFAULT_CONFIG.is_file() else None
 
     async def serve() -> None:

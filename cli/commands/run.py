@@ -21,6 +21,7 @@ from raftchaos.cli.files import (
 )
 from raftchaos.cli.options import chosen_namespace, duration_seconds, scoped_client_options
 from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
+from raftchaos.cli.peers.kubernetes_intent import check_context_is_meant, names_pods, names_workloads
 from raftchaos.cli.peers.local_peer import ensure_peer
 from raftchaos.cli.report_files import REPORTS_HELP
 from raftchaos.cli.tasks.runner import WaitOptions, check_reports, run_experiments, submit_experiments, verdicts_table
@@ -157,6 +158,7 @@ def command(
     if not has_own_cells:
         _check_repaired(repaired, experiments, ())
         peers = _choose_peers(peers, project_files, experiments, scheduled_experiments)
+    check_context_is_meant(peers, has_cluster_names=names_workloads(documents))
     name_remote_cluster(peers)
     if has_own_cells and repaired and suite is not None:
         cells = call_peer(peers, lambda client: client.plan_suite(suite)).cells
@@ -339,16 +341,8 @@ def _choose_peers(
     if cell_positions(experiments):
         return peers  # They belong to the cluster that has discovered their service.
     no_start_reason = f"{scheduled[0].name} has a schedule, which needs a permanent peer" if scheduled else None
-    needs_kubernetes = chosen_namespace() is not None or any(map(_names_pods, experiments))
+    needs_kubernetes = chosen_namespace() is not None or any(names_pods(each.data) for each in experiments)
     return ensure_peer(peers, files, no_start_reason=no_start_reason, needs_kubernetes=needs_kubernetes)
-
-
-def _names_pods(experiment: Document) -> bool:
-    """Return whether an experiment has a namespace, or selects pods."""
-    spec = experiment.data["spec"]
-    sections = [spec, *(spec.get("steps") or ())]
-    has_pod_rule = any(section.get("targetPods") or section.get("targetServices") for section in sections)
-    return has_pod_rule or bool(experiment.data["metadata"].get("namespace"))
 
 
 def _result_parts(peers: str, output: str, tasks: Sequence[TaskView]) -> list[RenderableType]:

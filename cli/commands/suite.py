@@ -13,6 +13,7 @@ from raftchaos.cli.completion import complete_suite, complete_suite_or_file, com
 from raftchaos.cli.files import APPLICATION_OPTION, FILES_ARGUMENT, SET_OPTION, check_suite, read_documents, suite_of
 from raftchaos.cli.options import CommandGroup, duration_seconds, scoped_client_options
 from raftchaos.cli.peers.connection import call_peer, name_remote_cluster
+from raftchaos.cli.peers.kubernetes_intent import check_context_is_meant, names_workloads
 from raftchaos.cli.report_files import REPORTS_HELP, check_report, write_missing_junit
 from raftchaos.cli.views.output import emit, escape, print_note, sanitize, show, to_builtins
 from raftchaos.cli.views.suite import (
@@ -92,6 +93,7 @@ def save(
     documents = read_documents(files, settings, application=application)
     document = suite_of(files, documents)
     name = check_suite(document, documents).name
+    check_context_is_meant(peers, has_cluster_names=names_workloads(documents))
     name_remote_cluster(peers)
 
     async def save_document(client: Client) -> tuple[SuiteView, SuitePlanView, DryRuns]:
