@@ -136,11 +136,11 @@ class NamespaceServices:
 
     def _confined(self, experiment: ResolvedOrchestration) -> ResolvedOrchestration:
         scope = self._scope
+        if experiment.services and not experiment.targets_pods:
+            # The usual search covers all nodes: it may find a namesake elsewhere, and its errors name what runs there.
+            experiment = target_workloads(experiment, {name: scope.full_name(name) for name in experiment.services})
         if scope.tenant is None:
             return experiment
-        if experiment.services and not experiment.targets_pods:
-            # The usual search for a service covers all nodes, and its errors name what runs there.
-            experiment = target_workloads(experiment, {name: scope.full_name(name) for name in experiment.services})
         reach.check_experiment(experiment, scope)
         return replace(experiment, impersonation=scope.impersonation)
 

@@ -215,3 +215,17 @@ async def test_an_admin_who_chooses_a_namespace_changes_nothing_else_but_can_hal
     with pytest.raises(UsageError, match="would change the whole cluster"):
         await root.save_schedule(pause_of_web(schedule="0 3 * * *"))
     assert (await root.halt("stop")).committed
+
+
+@pytest.mark.parametrize("user", ["ann", "root"])
+async def test_a_bare_service_is_looked_up_only_in_the_chosen_namespace(shared, user, monkeypatch):
+    looked_up = []
+
+    async def resolve_pods(experiment):
+        looked_up.append([rule.namespace for step in experiment.steps for rule in step.pod_rules])
+        return experiment
+
+    monkeypatch.setattr(shared.secured.peer, "resolve_pods", resolve_pods)
+    steps = [{**_PARTITION, "parameters": {"service": "web"}}]
+    await shared.client(user, "shop").preview(pause_of_web(targetNodes={"count": 1}, steps=steps))
+    assert looked_up == [["shop"]]
