@@ -22,7 +22,7 @@ from raftchaos.common.identity.address_book import AddressBook, read_address_boo
 from raftchaos.common.identity.local_data_dirs import is_in_default_folder, local_data_dirs
 from raftchaos.common.network.address import HTTP_PREFIX, is_peer_named
 from raftchaos.common.network.blocking_http import BlockingConnection, HttpEndpoint
-lazy from raftchaos.common.identity.certificates import cluster_of, fingerprint_of, load_certificates
+lazy from raftchaos.common.identity.certificates import trusted_clusters
 lazy from raftchaos.common.identity.tls import client_context
 
 _STATUS_TIMEOUT_SECONDS: Final = 3.0
@@ -231,15 +231,10 @@ def _is_same_cluster(login: Login, book: AddressBook) -> bool:
     if book.tls is None:
         return False
     try:
-        peer_clusters = _trusted_clusters(Path(book.tls.authorities).read_bytes())
-        return not peer_clusters.isdisjoint(_trusted_clusters(login.authorities.encode()))
+        peer_clusters = trusted_clusters(Path(book.tls.authorities).read_bytes())
+        return not peer_clusters.isdisjoint(trusted_clusters(login.authorities.encode()))
     except OSError, RaftchaosError:  # The caller then reports that the login's peers did not respond.
         return False
-
-
-def _trusted_clusters(authorities: bytes) -> set[str]:
-    """Return the cluster ID of each CA (PEM), which outlasts its replacement, or the fingerprint of an external CA."""
-    return {cluster_of(authority) or fingerprint_of(authority) for authority in load_certificates(authorities)}
 
 
 def _data_dirs_by_latest_change() -> list[Path]:
