@@ -26,6 +26,8 @@ _CRITICALITY_STYLES: Final = {
     Criticality.FALLBACK: "cyan",
     Criticality.UNKNOWN: "yellow",
 }
+_MAX_MISSED_SUBJECTS: Final = 8
+"""The number of requests that are listed as lacking time. More would push the findings off the screen."""
 
 
 def scan_parts(
@@ -43,6 +45,7 @@ def scan_parts(
     if report.former_findings:
         lines += ["", *(escape(line) for note in report.former_findings for line in wrap(note, "  ", "    "))]
     lines += _list_lines("Suspicious", report.suspicions)
+    lines += _list_lines("Not tested for lack of time", _missed_work_texts(report, is_verbose=findings.verbose))
     if findings.verbose:
         lines += _matrix_lines(report.matrix)
         lines += _list_lines("Accepted findings", acceptance_notes(report))
@@ -51,6 +54,17 @@ def scan_parts(
         lines += _list_lines("Left behind", report.left_behind)
         lines += _list_lines("Notes", report.notes)
     return [*lines, "", *ending_lines(report, None if findings.verbose else details)]
+
+
+def _missed_work_texts(report: ScanReport, *, is_verbose: bool) -> list[str]:
+    if is_verbose:
+        return [
+            f"{work.subject}: {row.sites}. Checks: {row.checks}." for work in report.out_of_time for row in work.rows
+        ]
+    texts = [f"{work.subject}: {work.extent}" for work in report.out_of_time[:_MAX_MISSED_SUBJECTS]]
+    if further_count := len(report.out_of_time) - len(texts):
+        texts.append(f"{further_count} more, which the details list")
+    return texts
 
 
 def _matrix_lines(matrix: DependencyMatrix) -> list[str]:

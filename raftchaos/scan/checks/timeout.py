@@ -1,7 +1,7 @@
 """The timeout check: a request must not wait without limit for a dependency that does not reply.
 
 A call is held, and it is a weakness if the request still waits after `--timeout`. Standalone requests get that at each
-call. Flows and batch jobs get it once for each client and, if that has a timeout, at the other calls as time allows.
+call. Flows and batch jobs get it once for each client and, if that has a timeout, at the other calls, which come last.
 If it has none, and the scan has `--accepted`, each step is tried for which that finding is not accepted yet.
 If each call has a timeout, but the attempts may add up to more than that, the whole dependency hangs too. That trial is
 slow, so it runs only then.

@@ -29,6 +29,8 @@ class Agenda:
         self._errors = errors
         self.plans = Plans()
         self.pending: dict[bytes, AnyTrial] = {}
+        self.postponed: dict[bytes, AnyTrial] = {}
+        """The finished trials that were skipped as `Gap.POSTPONED`."""
         self._planners: defaultdict[bytes, dict[str, None]] = defaultdict(dict)
         self._finished: set[bytes] = set()
         self._ever_finished: set[bytes] = set()
@@ -89,6 +91,7 @@ class Agenda:
     def finish(self, trial: AnyTrial) -> None:
         """Record that a trial need not run again."""
         self.pending.pop(trial.key, None)
+        self.postponed.pop(trial.key, None)
         self._finished.add(trial.key)
         self._ever_finished.add(trial.key)
 
@@ -97,6 +100,12 @@ class Agenda:
         self._finished.discard(trial.key)
         self.pending[trial.key] = trial
         self._planner.schedule([trial], apart=True)
+
+    def resume_postponed(self) -> None:
+        """Make the postponed trials pending again."""
+        self.allow_again(self.postponed.values())
+        self._add(self.postponed.values())
+        self.postponed.clear()
 
     def allow_again(self, trials: Iterable[AnyTrial]) -> None:
         """Let the next `plan` hand out some finished trials once more."""

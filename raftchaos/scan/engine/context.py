@@ -26,6 +26,8 @@ class ScanContext:
     announcer: FindingAnnouncer
     reserved_seconds: Callable[[], float]
     """Returns the time that the trials of calls must leave to a later workload."""
+    later_seconds: Callable[[], float]
+    """Returns a guess of the time that a later workload takes."""
     errors: CheckErrors = field(default_factory=CheckErrors)
     deadline: float = math.inf
     learning_seconds: float = 0.0

@@ -28,7 +28,7 @@ from raftchaos.scan.model.cases import (
     kind_of_gap,
 )
 from raftchaos.scan.results.replay_id import Replay
-from raftchaos.scan.results.sites import CountedSite, SiteGap, SiteKind
+from raftchaos.scan.results.sites import CountedSite, MissedTrials, SiteGap, SiteKind
 from raftchaos.scan.workloads.base import Planner
 
 
@@ -212,6 +212,20 @@ class Coverage:
             gaps = self._remaining_gaps(own_lacks, decided)
             sites.append(replace(counted, gaps=gaps, is_partly_tested=bool(gaps) and counted in tested))
         return tuple(sites)
+
+    def missed_trials(self, planner: Planner[Any, Any]) -> tuple[MissedTrials, ...]:
+        """Return each site at which a planned trial has lacked the time, even if the site counts as tested."""
+        checks_by_site: defaultdict[CountedSite, set[str]] = defaultdict(set)
+        for (check, site), plan in self._plans.items():
+            if Gap.CANCELLED in plan.exemptions and self._unfinished is Gap.OUT_OF_TIME:
+                checks_by_site[planner.counted_site(site, Gap.OUT_OF_TIME)].add(check)
+            for trial in plan.trials.values():
+                if self._result(check, trial) in (Gap.OUT_OF_TIME, Gap.POSTPONED):
+                    checks_by_site[planner.counted_site(site, trial)].add(check)
+        return tuple(
+            MissedTrials(counted.kind, counted.site, tuple(sorted(checks)))
+            for counted, checks in checks_by_site.items()
+        )
 
     def _remaining_gaps(self, lacks: Iterable[_Lack], decided: Container[object]) -> tuple[SiteGap, ...]:
         """Return the distinct gaps for which no decided trial makes up, the most important first."""

@@ -16,7 +16,7 @@ from raftchaos.scan.engine.context import ScanContext
 from raftchaos.scan.engine.coverage import Coverage
 from raftchaos.scan.engine.finding_details import DetailCollector
 from raftchaos.scan.engine.findings import suspicions_of
-from raftchaos.scan.engine.loop import TrialLoop
+from raftchaos.scan.engine.loop import SPARE_TIME_MARGIN, TrialLoop
 from raftchaos.scan.engine.progress import FindingAnnouncer
 from raftchaos.scan.engine.suspects import trials_to_run_alone
 from raftchaos.scan.engine.trial_log import conclude
@@ -46,6 +46,12 @@ def deployment_seconds(budget_seconds: float, learning_seconds: float) -> float:
     """Return the part of a scan's time that the calls must leave to the starts and the stop."""
     expected_seconds = max(_MIN_DEPLOYMENT_SHARE * budget_seconds, _DEPLOYMENT_FACTOR * learning_seconds)
     return min(expected_seconds, _MAX_DEPLOYMENT_SHARE * budget_seconds)
+
+
+def budget_for(trial_seconds: float, learning_seconds: float) -> float:
+    """Return the shortest budget that leaves this much time besides its `deployment_seconds`."""
+    seconds = max(trial_seconds / (1 - _MIN_DEPLOYMENT_SHARE), trial_seconds + _DEPLOYMENT_FACTOR * learning_seconds)
+    return min(seconds, trial_seconds / (1 - _MAX_DEPLOYMENT_SHARE))
 
 
 class Engine:
@@ -83,6 +89,7 @@ class Engine:
             collector=collector or DetailCollector(),
             announcer=FindingAnnouncer(on_event),
             reserved_seconds=self._reserved_seconds,
+            later_seconds=self._later_seconds,
         )
         self._is_replay = replay is not None
         own_checks = [check for check in checks if not isinstance(check, DeploymentCheck)]
@@ -109,12 +116,23 @@ class Engine:
         if self._deployment_loop is None:
             return first
         may_go_on = first.stopped_by in _ALLOWS_DEPLOYMENT
-        return _join(first, await self._run_loop(self._deployment_loop, None if may_go_on else first.stopped_by))
+        result = _join(first, await self._run_loop(self._deployment_loop, None if may_go_on else first.stopped_by))
+        if not first.missing_seconds or self._is_replay:
+            return result
+        # The requests must leave time to the deployment, even if that will not use all of it.
+        request_seconds = first.duration_seconds + first.missing_seconds
+        needed_seconds = budget_for(request_seconds, self._context.learning_seconds)
+        if self._first_loop.agenda.postponed:
+            needed_seconds = max(needed_seconds, request_seconds + SPARE_TIME_MARGIN * self._later_seconds())
+        return replace(result, missing_seconds=max(result.missing_seconds, needed_seconds - result.duration_seconds))
 
     def _reserved_seconds(self) -> float:
         if self._deployment_loop is None or self._is_replay:
             return 0.0
         return deployment_seconds(self._context.budget_seconds, self._context.learning_seconds)
+
+    def _later_seconds(self) -> float:
+        return 0.0 if self._deployment_loop is None else self._deployment_loop.workload.planner.guess_seconds()
 
     async def _run_loop(self, loop: TrialLoop, stopped_by: Gap | None = None) -> ScanResult:
         """Run a loop and return its result. If the scan has been stopped already, its cases are only listed."""
@@ -194,6 +212,7 @@ class Engine:
             cases=with_joined_fingerprints(cases, findings),
             suspicions=suspicions,
             sites=coverage.sites(workload.planner, is_verified=is_verified),
+            missed_trials=coverage.missed_trials(workload.planner),
             decided_trials=coverage.decided_trials(),
             dependencies_with_faults=tuple(sorted(dependencies_with_faults)),
             dependencies_without_faults=tuple(sorted(_dependencies_in_use(cases) - dependencies_with_faults)),
@@ -226,6 +245,7 @@ def _join(first: ScanResult, second: ScanResult) -> ScanResult:
         suspicions=(*first.suspicions, *second.suspicions),
         cases=(*first.cases, *second.cases),
         sites=(*first.sites, *second.sites),
+        missed_trials=(*first.missed_trials, *second.missed_trials),
         is_replay=second.is_replay,
         has_replayed_finding=second.has_replayed_finding,
         restarts=second.restarts,

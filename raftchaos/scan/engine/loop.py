@@ -4,6 +4,7 @@
         run that flow's most promising trials
     while the checks plan further trials:           # the other rounds go deep
         run them
+    run the slow trials that were postponed         # as far as the time allows
     check the target's health for the last time
 
 To run trials always means the same:
@@ -51,6 +52,11 @@ logger = logging.getLogger(__name__)
 
 _FINAL_BUDGET_SHARE: Final = 0.2
 """The last part of the budget, in which no confirmation is postponed, so that the time limit loses no finding."""
+SPARE_TIME_MARGIN: Final = 2.0
+"""The multiple of their expected time that a postponed trial and a later workload must have left.
+
+A pass needs no postponed trial, so none may cost the scan its orderly end.
+"""
 _MAX_BATCHES_PER_SUSPECT: Final = 5
 """The number of batches that are tried in order to run one suspect, before it is left to the normal schedule.
 
@@ -84,11 +90,10 @@ class TrialLoop:
         self.screening = Screening(
             workload, self.agenda, self.log, context.errors, context.acceptance, context.on_history, self._note_finding
         )
-        self.progress = TrialProgress(
-            planner, self.agenda, lambda trial: self._reason_to_skip(trial) is not None, context.on_event
-        )
+        self.progress = TrialProgress(planner, self.agenda, self._is_left_out, context.on_event)
         self._confirmation = Confirmation(workload, self.screening, self.log, context.errors, self._note_repetition)
         self._is_first_round = True
+        self._has_resumed_postponed = False
         self._first_round_histories: list[AnyHistory] = []
         self._postpones_minor_weaknesses = False
         self._batch: Sequence[AnyTrial] = ()
@@ -129,6 +134,11 @@ class TrialLoop:
                 continue
             if self.agenda.is_decided():
                 return
+            if self.agenda.postponed and not self._has_resumed_postponed:
+                self._has_resumed_postponed = True
+                self.workload.planner.has_spare_time = True
+                self.agenda.resume_postponed()
+                continue
             await self.workload.check_health(is_final=True)
             if not await self._examine_suspects():
                 return
@@ -161,6 +171,7 @@ class TrialLoop:
             if previous_kind in (SiteKind.DEPENDENCY, SiteKind.PAIR) and kind is not previous_kind:
                 return
             previous_kind = kind
+            planner.has_spare_time = planner.has_spare_time and self._can_spare_time_for(batch)
             if self._must_leave_remaining_time(batch):
                 await self.workload.check_health(is_final=True)
                 await self._examine_suspects()
@@ -168,9 +179,16 @@ class TrialLoop:
             await self._run_batch(batch)
             await self._examine_suspects()
 
+    def _can_spare_time_for(self, batch: Sequence[AnyTrial]) -> bool:
+        context = self._context
+        reserved_seconds = max(context.reserved_seconds(), SPARE_TIME_MARGIN * context.later_seconds())
+        return context.remaining_seconds > reserved_seconds + SPARE_TIME_MARGIN * self.progress.seconds_for(batch)
+
     def _must_leave_remaining_time(self, batch: Sequence[AnyTrial]) -> bool:
         """Return whether only calls are left, and a later workload needs the time. A pass needs only some of them."""
         if self._is_first_round or self._context.remaining_seconds >= self._context.reserved_seconds():
+            return False
+        if self._has_resumed_postponed and all(self._reason_to_skip(trial) is not None for trial in batch):
             return False
         trials = (*batch, *self.agenda.pending.values())
         return all(self.workload.planner.traits_of(trial).site_kind is SiteKind.CALL for trial in trials)
@@ -179,14 +197,15 @@ class TrialLoop:
 
     async def _run_batch(self, batch: Sequence[AnyTrial], suspect: PossibleCause | None = None) -> None:
         self._batch = batch
+        self.progress.begin_batch()
         self._follow_up_count_before_batch = len(self.log.follow_up_entries)
         async with self._skipping_refused_faults():
             if any(map(self.needs_run, batch)):
                 with contextlib.suppress(RequestDropped):  # The trials stay pending, and `needs_run` sorts them out.
                     await self.workload.run(batch, is_suspect=suspect is not None)
         self.screening.end_batch()
-        self.progress.end_batch()
         await self.workload.check_health(None if suspect is None else suspect.malfunction)
+        self.progress.end_batch()
 
     @contextlib.asynccontextmanager
     async def _skipping_refused_faults(self) -> AsyncIterator[None]:
@@ -246,6 +265,10 @@ class TrialLoop:
         if trial.key in self.agenda.pending and (reason := self._reason_to_skip(trial)) is not None:
             self.screening.skip(trial, reason)
         return trial.key in self.agenda.pending
+
+    def _is_left_out(self, trial: AnyTrial) -> bool:
+        """Return whether a trial would be skipped however much time the scan had."""
+        return self._reason_to_skip(trial) not in (None, Gap.POSTPONED)
 
     def _reason_to_skip(self, trial: AnyTrial) -> Exemption | None:
         planners = self.agenda.planners_of(trial)

@@ -38,13 +38,16 @@ class TrialProgress:
         self._estimated_at = -math.inf
         self.running: Sequence[AnyTrial] = ()
         """The trials that have started last."""
-        self._started_at: float | None = None
-        """When their first run began, or None once their time has been counted."""
+        self._counted_until = now()
+        self._unsettled: tuple[Sequence[AnyTrial], float] | None = None
+        """The trials that have ended last, and their time so far. The health check after a batch adds to it."""
+
+    def begin_batch(self) -> None:
+        """Start the clock, so that the confirmations between two batches do not count as the time of any trial."""
+        self._counted_until = now()
 
     def note_start(self, trials: Sequence[AnyTrial], available_seconds: float, *, is_first_round: bool) -> None:
         """Report that trials begin, or a run that they need first."""
-        if self._started_at is None:
-            self._started_at = now()
         self.running = trials
         if not is_first_round and now() - self._estimated_at >= _ESTIMATE_INTERVAL_SECONDS:
             self._needed_seconds = self.missing_seconds()
@@ -63,20 +66,31 @@ class TrialProgress:
         self._on_event(event)
 
     def note_run(self, trial: AnyTrial, *, is_reused: bool) -> None:
-        """Count the time since the start for the trials that are running."""
+        """Count the time since the previous run for the trials that are running, including that of their set-up."""
         if is_reused:
             self._pace.note([trial], 0.0)
-        elif self._started_at is not None:
-            self._pace.note(self.running, now() - self._started_at)
-            self._started_at = None
+        elif self.running and (self._unsettled is None or self._unsettled[0] is not self.running):
+            self._settle(0.0)
+            self._unsettled = (self.running, now() - self._counted_until)
+            self._counted_until = now()
 
     def end_batch(self) -> None:
-        """Stop the clock, so that the confirmations between two batches do not count as the time of any trial."""
-        self._started_at = None
+        """Count the rest of a batch, which is mainly its health check, for its last trials."""
+        self._settle(now() - self._counted_until)
+
+    def _settle(self, further_seconds: float) -> None:
+        if self._unsettled is not None:
+            trials, seconds = self._unsettled
+            self._pace.note(trials, seconds + further_seconds)
+            self._unsettled = None
 
     def missing_seconds(self) -> float:
-        """Return the time that the pending trials are expected to take."""
-        return self._pace.seconds_for(self._agenda.pending.values())
+        """Return the time that the pending and the postponed trials are expected to take."""
+        return self.seconds_for((self._agenda.pending | self._agenda.postponed).values())
+
+    def seconds_for(self, trials: Iterable[AnyTrial]) -> float:
+        """Return the time that some trials are expected to take."""
+        return self._pace.seconds_for(trials)
 
 
 class FindingAnnouncer:

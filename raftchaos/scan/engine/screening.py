@@ -148,6 +148,8 @@ class Screening:
         for check in self._agenda.judges_of(trial):
             self._log.append(Judged(check, trial, reason))
         self._agenda.finish(trial)
+        if reason is Gap.POSTPONED:
+            self._agenda.postponed[trial.key] = trial
 
     # ---- Single judgments
 

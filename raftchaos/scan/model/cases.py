@@ -66,9 +66,9 @@ class Gap(StrEnum):
     SIMILAR_FINDING = "similar_finding"
     """The trial takes seconds, and the same check already has a finding for this dependency."""
     ENOUGH_LOAD = "enough_load"
-    """The trial sends many requests, and others of its kind have used up the time for this dependency."""
-    ENOUGH_HOLDS = "enough_holds"
-    """The client has a timeout at other calls, and the spare time for holding further ones is used up."""
+    """The trial sends many requests, and the dependency has had enough of its kind."""
+    POSTPONED = "postponed"
+    """The trial is slow, others of its kind have used up their share of the time, and none was left at the end."""
     ONE_AT_A_TIME = "one_at_a_time"
     """A second copy of the request waited inside the service, and was not seen to meet the first."""
     NEEDS_EARLIER_STEP = "needs_earlier_step"
@@ -82,11 +82,11 @@ class Gap(StrEnum):
     LONG_LEASE = "long_lease"
     """A crash would leave a lock behind that all sends share, and that expires only after the time for recovery."""
     ENOUGH_CRASHES = "enough_crashes"
-    """A lost reply has left the same data as a crash would, or other crashes have used up their time."""
+    """A lost reply has left the same data as a crash would."""
+    ENOUGH_HOLDS = "enough_holds"
     ENOUGH_RESTARTS = "enough_restarts"
-    """Other restarts between the steps of a flow have used up their time."""
     ENOUGH_OUTAGES = "enough_outages"
-    """The long outages of other jobs have used up their time."""
+    """The three codes that stored reports of releases before 0.6.0 have for `POSTPONED`."""
     SERVICE_DOWN = "service_down"
     """The service had exited or had not recovered, and could not be restarted."""
     SERVICE_EXITED = "service_exited"
@@ -217,6 +217,7 @@ _GAP_KINDS: Final = {
     Gap.NOT_CONCURRENT: GapKind.OUT_OF_SCOPE,
     Gap.TOO_MANY_CALLS: GapKind.OUT_OF_SCOPE,
     Gap.ENOUGH_LOAD: GapKind.OUT_OF_SCOPE,
+    Gap.POSTPONED: GapKind.OUT_OF_SCOPE,
     Gap.ENOUGH_HOLDS: GapKind.OUT_OF_SCOPE,
     Gap.ENOUGH_CRASHES: GapKind.OUT_OF_SCOPE,
     Gap.ENOUGH_RESTARTS: GapKind.OUT_OF_SCOPE,

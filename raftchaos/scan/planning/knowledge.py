@@ -2,9 +2,12 @@
 
 import itertools
 import math
+import statistics
+from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field, replace
 from functools import cached_property
+from typing import Final
 
 from raftchaos.proxy.results.calls import Call
 from raftchaos.scan.history.classifier import Classifier
@@ -49,6 +52,9 @@ from raftchaos.scan.planning.observations import (
 )
 from raftchaos.scan.planning.releases import doubtful_transaction, expired_transaction
 from raftchaos.scan.planning.shared_steps import same_steps
+
+_RECENT_HOLD_COUNT: Final = 16
+"""The number of held calls from which the wait at further ones is estimated. A client has few different timeouts."""
 
 
 @dataclass(frozen=True)
@@ -111,6 +117,7 @@ class Knowledge:
     # These indexes keep the time for planning in proportion to the number of requests.
     _past_by_request: dict[str, dict[bytes, PastTrial]] = field(default_factory=dict)
     _past_by_call: dict[CallKey, dict[bytes, PastTrial]] = field(default_factory=dict)
+    _recent_hold_seconds: dict[str, deque[float]] = field(default_factory=dict)
     _independent_profiles: dict[str, list[RequestProfile]] = field(default_factory=dict)
 
     @cached_property
@@ -352,6 +359,8 @@ class Knowledge:
         self._past_by_call.setdefault((trial.dependency, trial.call), {})[trial.key] = past
         if trial.traits.withholds_reply:
             self.held_call_trials.append(past)
+            waits = self._recent_hold_seconds.setdefault(trial.dependency, deque(maxlen=_RECENT_HOLD_COUNT))
+            waits.append(past.seconds)
 
     def has_timeout(self, dependency: str) -> bool:
         """Return whether any request has responded although a call to a dependency got no reply."""
@@ -362,6 +371,11 @@ class Knowledge:
         """Return whether any request has kept waiting while a call to a dependency got no reply."""
         held = (past for past in self.held_call_trials if past.trial.dependency == dependency)
         return any(past.outcome.kind is OutcomeKind.NO_RESPONSE for past in held)
+
+    def expected_hold_seconds(self, dependency: str) -> float:
+        """Return how long a request is likely to wait for a call that gets no reply, judging by the trials so far."""
+        waits = self._recent_hold_seconds.get(dependency)
+        return statistics.fmean(waits) if waits else self.settings.timeout_seconds
 
     def background_work(self, dependency: str) -> list[BackgroundCall]:
         """Return the background calls to a dependency that a trial can wait for."""

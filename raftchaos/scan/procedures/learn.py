@@ -47,11 +47,6 @@ _IDLE_FACTOR: Final = 2.0
 _IDLE_SLICE_SECONDS: Final = 0.05
 _MAX_COUNTED_SLICE_SECONDS: Final = 1.5 * _IDLE_SLICE_SECONDS
 """The most that one slice of the watch counts for. Any further time is attributed to a pause of the machine."""
-_QUICK_START_SECONDS: Final = 5.0
-"""The longest start after which the service is restarted to learn any of its cold calls.
-
-A slower one is restarted only for a dependency that would otherwise get no fault.
-"""
 _COPY_SENDS: Final = 2
 """The number of sends in which the standalone copy of a step must succeed.
 
@@ -309,17 +304,10 @@ async def _rule_out_coincidences(
     return has_sent
 
 
-def needs_cold_start(knowledge: Knowledge, warm_up: WarmUp) -> bool:
-    """Return whether the requests have occasional calls that a restart may bring about, and that are worth a start."""
-    cold_dependencies = set()
-    for profile in knowledge.working_profiles:
-        for call in profile.other_calls:
-            if call.occurrence is Occurrence.SOMETIMES and call.kind is not CallKind.CONTROL:
-                cold_dependencies.add(call.dependency)
-    if warm_up.seconds > _QUICK_START_SECONDS:
-        for profile in knowledge.working_profiles:
-            cold_dependencies.difference_update(profile.dependencies)
-    return bool(cold_dependencies)
+def needs_cold_start(knowledge: Knowledge) -> bool:
+    """Return whether the requests have occasional calls that a restart may bring about."""
+    calls = (call for profile in knowledge.working_profiles for call in profile.other_calls)
+    return any(call.occurrence is Occurrence.SOMETIMES and call.kind is not CallKind.CONTROL for call in calls)
 
 
 async def learn_cold_start(

@@ -20,12 +20,22 @@ MAX_ATTEMPTS: Final = 3
 """How often a trial is run if its faults do not take effect, for example because a background call takes them."""
 
 
-class TimeLimit(NamedTuple):
-    """The time that all trials of one kind may take together, and the gap of those that are then left."""
+class TrialLimit(NamedTuple):
+    """The number of trials of one kind that a scan runs, and the gap of the others."""
+
+    trial_count: int
+    gap: Gap
+
+
+class TimeShare(NamedTuple):
+    """The time after which the remaining trials of one kind wait until all others have run.
+
+    So time decides only the order. Which trials are due must not depend on it, or a busy machine would find less.
+    """
 
     kind: Hashable
     seconds: float
-    gap: Gap
+    limit: TrialLimit | None = None
 
 
 class Procedure(ABC):
@@ -54,10 +64,10 @@ class Procedure(ABC):
 
     def waiting_seconds(self, trial: Trial) -> float:
         """Return a guess of how long a trial waits, in addition to the time of its sends."""
-        return self._knowledge.settings.timeout_seconds if trial.has_fault("blackhole") else 0.0
+        return self._knowledge.expected_hold_seconds(trial.dependency) if trial.has_fault("blackhole") else 0.0
 
-    def time_limit(self, trial: Trial) -> TimeLimit | None:
-        """Return the limit for a trial and the others of its kind, or None if all of them must run."""
+    def time_share(self, trial: Trial) -> TimeShare | None:
+        """Return the share of a trial and the others of its kind, or None if none of them may be postponed."""
         return None
 
     def reason_to_skip(self, trial: Trial) -> Exemption | None:

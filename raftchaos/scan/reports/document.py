@@ -58,6 +58,7 @@ def scan_document(report: ScanReport) -> Document:
         Section("Trials", list(_trial_blocks(report.trials))),
         _list_section("Accepted findings", acceptance_notes(report)),
         _list_section("Not fully tested", map(with_code_spans, report.not_tested)),
+        Section("Not tested for lack of time", list(_missed_work_blocks(report))),
         _list_section("Called without faults", map(with_code_spans, report.untouched_destinations)),
         HtmlOnly(Section("Calls without faults", [Table(["Request", "Dependency", "Calls"], report.calls)])),
     ]
@@ -67,6 +68,11 @@ def scan_document(report: ScanReport) -> Document:
         conclusion=Conclusion(report.verdict, report.summary),
         sections=sections,
     )
+
+
+def _missed_work_blocks(report: ScanReport) -> Iterator[Block]:
+    if rows := [(work.subject, row.sites, row.checks) for work in report.out_of_time for row in work.rows]:
+        yield Table(["Request or dependency", "Sites", "Checks that lack trials"], rows)
 
 
 def _findings_section(report: ScanReport) -> Section:

@@ -47,6 +47,7 @@ def merge_results(results: Sequence[ScanResult]) -> ScanResult:
         suspicions=tuple(suspicion for result in results for suspicion in result.suspicions),
         cases=with_joined_fingerprints(_merge_cases(results), findings),
         sites=_merge_sites(results),
+        missed_trials=_distinct((result.missed_trials for result in results), lambda missed: missed),
         operations=_merge_operations(results),
         unreached_requests=_distinct((result.unreached_requests for result in results), lambda entry: entry.request),
         ineffective_requests=_distinct((result.ineffective_requests for result in results), str),

@@ -37,7 +37,7 @@ class Action(StrEnum):
     ALLOW_HOST = "allow_host"
     SCAN_OTHER_PROGRAM = "scan_other_program"
     TEST_REMAINING_CALLS = "test_remaining_calls"
-    """The time has been enough for a pass, but not for every call."""
+    """The time has been enough for a pass, but not for every trial."""
 
 
 def next_action(result: ScanResult, decision: Decision) -> Action | None:
@@ -93,5 +93,6 @@ def _extensions(result: ScanResult, decision: Decision) -> Iterator[Action]:
         yield Action.ALLOW_HOST
     if Gap.OTHER_PROGRAM in codes:
         yield Action.SCAN_OTHER_PROGRAM
-    if any(reason.code == Gap.OUT_OF_TIME and reason.site is not None for reason in decision.reasons):
+    lacks_site = any(reason.code == Gap.OUT_OF_TIME and reason.site is not None for reason in decision.reasons)
+    if lacks_site or result.missed_trials:
         yield Action.TEST_REMAINING_CALLS

@@ -143,6 +143,22 @@ class CheckOutcome(ApiObject, frozen=True):
     """Phrases such as "GET /cart at redis"."""
 
 
+class MissedChecks(ApiObject, frozen=True):
+    """Sites at which the same checks lack trials."""
+
+    sites: str
+    checks: str
+
+
+class MissedWork(ApiObject, frozen=True):
+    """A request or a dependency for some of whose trials the scan had no time."""
+
+    subject: str
+    extent: str
+    """A phrase such as "2 commit points and 14 calls"."""
+    rows: tuple[MissedChecks, ...]
+
+
 class ScanCounts(Record, frozen=True):
     """The numbers from which the verdict of a scan follows."""
 
@@ -205,6 +221,8 @@ class ScanReport(ApiObject, frozen=True, kw_only=True):
     """The trials of a worker, or null if requests were scanned."""
     not_tested: tuple[str, ...]
     """What was not fully tested, from the most important to the limits. Code is enclosed in backticks."""
+    out_of_time: tuple[MissedWork, ...] = ()
+    """All that lacks trials because the time was up. Those trials may have called for further ones."""
     untouched_destinations: tuple[str, ...]
     """The destinations that got no faults, each with the reason. Code is enclosed in backticks."""
     left_behind: tuple[str, ...] = ()

@@ -22,7 +22,7 @@ from raftchaos.scan.model.settings import ScanSettings
 from raftchaos.scan.results.finding_details import FindingDetails
 from raftchaos.scan.results.left_behind import ChangedRecord, LeftRecords, RowComparison
 from raftchaos.scan.results.report import ScanReport
-from raftchaos.scan.results.sites import CountedSite, SiteCount, SiteGap, SiteKind, count_sites
+from raftchaos.scan.results.sites import CountedSite, MissedTrials, SiteCount, SiteGap, SiteKind, count_sites
 
 
 def main_ending(*endings: Gap | None) -> Gap | None:
@@ -440,6 +440,7 @@ class ScanResult(Record, frozen=True):
     cases: tuple[Case, ...] = ()
     """One entry for each combination of a check and a site."""
     sites: tuple[CountedSite, ...] = ()
+    missed_trials: tuple[MissedTrials, ...] = ()
     operations: tuple[DocumentedOperation, ...] = ()
     """All operations of the OpenAPI document, if the scan has one."""
     unreached_requests: tuple[SkippedRequest, ...] = ()
@@ -481,7 +482,7 @@ class ScanResult(Record, frozen=True):
     trials: Count = 0
     duration_seconds: Finite = 0.0
     missing_seconds: Finite = 0.0
-    """The estimated time for the trials that were left when the scan ended."""
+    """The estimated time that the scan would have needed besides, for the trials that were left."""
     stopped_by: Gap | None = None
     """Why the scan ended early or had to leave out a request that the user named, or None."""
     worker: ScannedWorker | None = None

@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from enum import StrEnum
 
-from raftchaos.common.records.record import Count, Record, Text
+from raftchaos.common.records.record import Count, Record, Text, Texts
 from raftchaos.scan.model.cases import Explanation, Site
 
 
@@ -75,6 +75,14 @@ class CountedSite(Record, frozen=True, omit_defaults=True):
     def stands_for_unknown_calls(self) -> bool:
         """Whether this is a whole request that was left out, and counts as one call."""
         return self.kind is SiteKind.CALL and not self.site.dependency
+
+
+class MissedTrials(Record, frozen=True):
+    """A site at which some checks have planned trials for which the scan had no time."""
+
+    kind: SiteKind
+    site: Site
+    checks: Texts
 
 
 def count_sites(sites: Iterable[CountedSite]) -> dict[SiteKind, SiteCount]:

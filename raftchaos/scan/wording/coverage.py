@@ -51,6 +51,7 @@ _LIMITS: Final[dict[str, str]] = {
     Gap.NOT_CONCURRENT: "many requests at once",
     Gap.TOO_MANY_CALLS: "further calls of a long series",
     Gap.ENOUGH_LOAD: "repeated failures of further calls",
+    Gap.POSTPONED: "slow trials for which no time was left",
     Gap.ENOUGH_HOLDS: "timeouts of further calls",
     Gap.ENOUGH_CRASHES: "crashes at further commit points",
     Gap.ENOUGH_RESTARTS: "restarts after further steps",
@@ -135,7 +136,7 @@ def _explain(case: Case, result: ScanResult) -> str:
 
 def describe_coverage(counts: Iterable[SiteCount]) -> list[str]:
     """Return a sentence for each kind of site, such as "10 pairs: 2 tested fully, 7 in part and 1 not at all."."""
-    return [f"{_count_of_sites(count.total, count.kind)}: {_describe_count(count)}." for count in counts]
+    return [f"{count_of_sites(count.total, count.kind)}: {_describe_count(count)}." for count in counts]
 
 
 def _describe_count(count: SiteCount) -> str:
@@ -165,12 +166,13 @@ def describe_uncounted_dependencies(result: ScanResult) -> str:
 def _count_by_kind(sites: Sequence[CountedSite]) -> str:
     """Return a phrase for sites with gaps, such as "2 commit points tested in part and 1 call not tested"."""
     counts = count_sites(sites).values()
-    phrases = [f"{_count_of_sites(count.partial, count.kind)} tested in part" for count in counts if count.partial]
-    phrases += [f"{_count_of_sites(count.untested, count.kind)} not tested" for count in counts if count.untested]
+    phrases = [f"{count_of_sites(count.partial, count.kind)} tested in part" for count in counts if count.partial]
+    phrases += [f"{count_of_sites(count.untested, count.kind)} not tested" for count in counts if count.untested]
     return join_with_and(phrases)
 
 
-def _count_of_sites(number: int, kind: SiteKind) -> str:
+def count_of_sites(number: int, kind: SiteKind) -> str:
+    """Return a phrase such as "2 commit points"."""
     noun = kind.replace("_", " ") if number == 1 else _plural_of(kind)
     return f"{format_count(number)} {noun}"
 

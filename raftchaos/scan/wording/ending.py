@@ -16,6 +16,7 @@ from raftchaos.scan.model.outcomes import OutcomeKind
 from raftchaos.scan.results.next_step import Action, main_obstacles, next_action
 from raftchaos.scan.results.report import Ending, ReportedFinding
 from raftchaos.scan.results.scan_result import Refusal, ScanResult, severity_rank
+from raftchaos.scan.results.sites import SiteKind
 from raftchaos.scan.results.verdict import Decision, Reason, Requirement
 from raftchaos.scan.wording.explanations import explain, explain_gap
 from raftchaos.scan.wording.left_behind import summarize_changes
@@ -29,8 +30,11 @@ _MAX_QUOTE_BYTES: Final = 70
 """The length to which a service's message is shortened in the ending, so that it adds at most one line."""
 _MAX_CAUSE_BYTES: Final = 160
 """The length to which a check's explanation is shortened in the ending, if it has no separate remedy."""
-_TIME_MARGIN: Final = 1.2
-"""The factor by which the advised `--max-duration` exceeds the estimate, since trials may call for further ones."""
+_TIME_MARGIN: Final = 1.1
+"""The factor by which the advised `--max-duration` exceeds the estimate, since findings must also be confirmed."""
+_MIN_SECONDS_IN_MINUTES: Final = 600
+"""The shortest advice that is rounded up to minutes. That adds at most a tenth."""
+_SECONDS_STEP: Final = 5
 _ACCEPT: Final = "add --accepted FILE --update-accepted"
 _REMEDIES: Final[dict[str, str]] = {
     Gap.CANCELLED: "scan again, and let it finish",
@@ -71,8 +75,22 @@ def advise_on_time(result: ScanResult) -> str:
     if not result.missing_seconds:
         return "scan again with a longer --max-duration"
     # Another scan starts from the beginning, so the time that this one lacks would be of no use to the reader.
-    minutes = math.ceil(_TIME_MARGIN * (result.duration_seconds + result.missing_seconds) / 60)
-    return f"scan again with --max-duration={minutes}m"
+    seconds = _TIME_MARGIN * (result.duration_seconds + result.missing_seconds)
+    if seconds < _MIN_SECONDS_IN_MINUTES:
+        duration = f"{_SECONDS_STEP * math.ceil(seconds / _SECONDS_STEP)}s"
+    else:
+        duration = f"{math.ceil(seconds / 60)}m"
+    return f"scan again with --max-duration={duration}{' or more' if _may_plan_much_more(result) else ''}"
+
+
+def _may_plan_much_more(result: ScanResult) -> bool:
+    """Return whether a scan has ended before it has seen a request's calls, or a client's timeout.
+
+    Many slow trials are planned only after that.
+    """
+    lacks_dependency = any(missed.kind is SiteKind.DEPENDENCY for missed in result.missed_trials)
+    lacks_operation = any(operation.gap is Gap.OUT_OF_TIME for operation in result.operations)
+    return lacks_dependency or lacks_operation or bool(result.unreached_requests)
 
 
 # ---- What was found and tested

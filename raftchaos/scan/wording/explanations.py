@@ -46,8 +46,9 @@ _GAPS: Final = {
     Gap.FAULT_REFUSED: Explanation("the fault could not be injected into this proxy"),
     Gap.SIMILAR_FINDING: Explanation("it was skipped to save time, because a similar trial has a finding"),
     Gap.ENOUGH_LOAD: Explanation(
-        "other calls have used up the time for repeated failures", "If you scan many requests, try fewer"
+        "only some calls to each dependency get repeated failures", "If you scan many requests, try fewer"
     ),
+    Gap.POSTPONED: Explanation("the time was up before this slow trial", "Raise `--max-duration`"),
     Gap.ENOUGH_HOLDS: Explanation("other calls have used up the time for holding each one", "Raise `--max-duration`"),
     Gap.ONE_AT_A_TIME: Explanation(
         "the second request waited inside the service, so two could not race",
@@ -69,8 +70,7 @@ _GAPS: Final = {
         "a crash would leave a lock behind that blocks the request for longer than `--timeout`"
     ),
     Gap.ENOUGH_CRASHES: Explanation(
-        "each crash costs a start, so only some are tried",
-        "Try more with `--check unsafe_retry.crash` alone, and a longer `--max-duration`",
+        "each crash costs a start, so only those are tried that may leave other data than a lost reply"
     ),
     Gap.ENOUGH_RESTARTS: Explanation(
         "each restart takes seconds, so only some are tried", "Try more with a longer `--max-duration`"

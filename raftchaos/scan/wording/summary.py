@@ -37,6 +37,7 @@ from raftchaos.scan.wording.ending import advise_on_time, describe_ending, summa
 from raftchaos.scan.wording.explanations import explain_gap
 from raftchaos.scan.wording.findings import describe_finding, describe_former_findings, number_findings
 from raftchaos.scan.wording.left_behind import describe_left_behind
+from raftchaos.scan.wording.missed_trials import describe_missed_work
 from raftchaos.scan.wording.reasons import describe_demands, describe_suspicions, report_reasons
 from raftchaos.scan.wording.refusals import describe_refusal
 from raftchaos.scan.wording.sentences import UNFINISHED_FLOW, describe_damage, format_times, paragraph
@@ -91,6 +92,7 @@ def build_scan_report(
             *describe_set_up_steps(result.requests),
             *describe_limits(result),
         ),
+        out_of_time=describe_missed_work(result),
         untouched_destinations=describe_destinations(result.untouched_destinations),
         left_behind=describe_left_behind(result.changed_records, result.left_records, result.row_comparison),
         absent_findings=tuple(entry.as_reported() for entry in absent),
@@ -143,7 +145,7 @@ def _notes(result: ScanResult, decision: Decision, policy: Policy) -> tuple[str,
         sentences += describe_coverage(result.coverage.values())
         sentences += [describe_uncounted_dependencies(result), _describe_operations(result.operations)]
         sentences += describe_shared_steps(result.requests)
-    lacks_time = any(case.reason == Gap.OUT_OF_TIME for case in result.cases)
+    lacks_time = bool(result.missed_trials) or any(case.reason == Gap.OUT_OF_TIME for case in result.cases)
     if lacks_time or any(reason.code == Gap.OUT_OF_TIME for reason in decision.obstacles):
         sentences.append(f"The scan ran out of time. To test more, {advise_on_time(result)}.")
     if result.stopped_by is None:

@@ -62,6 +62,8 @@ class Planner[CheckT: BaseCheck, TrialT: AnyTrial](ABC):
     is_replay = False
     precedes_deployment = False
     """Whether the trials of a deployment will follow, which are planned from the results of these."""
+    has_spare_time = False
+    """Whether all other trials have run, so that none is skipped as `Gap.POSTPONED`. The engine sets this."""
 
     @abstractmethod
     def sites(self) -> Iterable[Site]:
@@ -86,6 +88,10 @@ class Planner[CheckT: BaseCheck, TrialT: AnyTrial](ABC):
     def traits_of(self, trial: TrialT) -> TrialTraits:
         """Return the traits of a trial."""
         return TrialTraits(kind=trial.key)
+
+    def guess_seconds(self) -> float:
+        """Return a guess of the time for all trials, before any is planned. Only a later workload is asked for it."""
+        return 0.0
 
     def counted_site(self, site: Site, item: TrialT | Exemption) -> CountedSite:
         """Return the site whose coverage an item counts for. `site` is the one for which a check has planned it."""

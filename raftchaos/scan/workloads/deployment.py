@@ -17,6 +17,7 @@ from raftchaos.scan.history.deployments import (
 )
 from raftchaos.scan.model.cases import Exemption, Gap, GapKind, NotTested, Site
 from raftchaos.scan.planning.deployments import plan_trials
+from raftchaos.scan.planning.pace import Cost
 from raftchaos.scan.planning.shards import ShardAssignment
 from raftchaos.scan.procedures.deployment.readiness import ask_during_outage
 from raftchaos.scan.procedures.deployment.start import StartProcedure
@@ -35,6 +36,10 @@ _NOT_STARTED: Final = NotTested(
     GapKind.OUT_OF_SCOPE,
     remedy="Put its command after `--`",
 )
+_WATCH_SECONDS: Final = 6.0
+"""A guess of the time for which a trial watches the service."""
+_STARTS_PER_TRIAL: Final = 2
+"""The start that a trial tests or needs, and the normal one after it."""
 
 
 class _DeploymentPlanner(Planner[DeploymentCheck, DeploymentTrial]):
@@ -62,9 +67,19 @@ class _DeploymentPlanner(Planner[DeploymentCheck, DeploymentTrial]):
             return None
         return [why_not_applicable(check, site, self._service.knowledge) or self._plans[site]]
 
+    def guess_seconds(self) -> float:
+        """Return the time for a start without each dependency, and for the stop."""
+        if not self._can_stop:
+            return 0.0
+        return (len(self._service.tracer.clients) + 1) * self._trial_seconds
+
+    @property
+    def _trial_seconds(self) -> float:
+        return _WATCH_SECONDS + _STARTS_PER_TRIAL * self._service.warm_up.seconds
+
     def traits_of(self, trial: DeploymentTrial) -> TrialTraits:
         """Allow a second attempt. By then the values that every start changes are known, and the timing may differ."""
-        return TrialTraits(kind=trial.key, max_attempts=2)
+        return TrialTraits(kind=trial.key, cost=Cost(None, self._trial_seconds), max_attempts=2)
 
     def reason_to_skip(self, trial: DeploymentTrial, *, has_similar_finding: bool) -> Exemption | None:
         is_refused = any(map(self._service.health.is_dropped, (trial.request, trial.site.request)))

@@ -203,7 +203,7 @@ class RequestLearning:
 
     async def _learn_cold_start(self) -> None:
         service = self._service
-        is_useful = self._planner.needs_exploration and needs_cold_start(self._knowledge, service.warm_up)
+        is_useful = self._planner.needs_exploration and needs_cold_start(self._knowledge)
         if is_useful and service.health.can_restart:
             await self._health_check.check_everything()  # The restart would hide what the first round has broken.
             await service.finish_flows()

@@ -13,10 +13,10 @@ from raftchaos.scan.planning import after_response, faults, first_round, interru
 from raftchaos.scan.planning.counted_sites import counted_site_of_exemption, counted_site_of_trial
 from raftchaos.scan.planning.irregular_calls import forced_misses
 from raftchaos.scan.planning.pace import Cost, request_cost
-from raftchaos.scan.planning.priorities import Priorities
+from raftchaos.scan.planning.priorities import Priorities, Priority
 from raftchaos.scan.planning.schedule import Schedule
 from raftchaos.scan.planning.shards import WHOLE_SCAN, ShardAssignment
-from raftchaos.scan.procedures.procedure import Procedure, TimeLimit
+from raftchaos.scan.procedures.procedure import Procedure, TimeShare, TrialLimit
 from raftchaos.scan.procedures.service import ScannedService
 from raftchaos.scan.proxies.tracer import now
 from raftchaos.scan.results.scan_result import Subject
@@ -26,8 +26,10 @@ from raftchaos.scan.workloads.request_sites import RequestSites
 
 _COLD_TRIALS_SECONDS: Final = 15.0
 """The time for each dependency's trials that need a restart. A framework makes dozens of calls in its first request."""
+_COLD_TRIALS: Final = TrialLimit(20, Gap.COLD_CALL)
+"""The number of those trials for each dependency. They are as many as the quickest start allows in that time."""
 _OPTIONAL_TRIALS_SHARE: Final = 0.2
-"""The share of the remaining time that optional trials may use. The trials of starts and stops still follow them."""
+"""The share of the remaining time after which optional trials are postponed."""
 _SHARE_BEFORE_OUTAGES: Final = 0.5
 """The share of the time for which the first outages wait until all flows are learned.
 
@@ -49,7 +51,9 @@ class RequestPlanner(Planner[Check, Trial]):
         self._schedule = Schedule(service.knowledge, self._priorities)
         self._started_at = now()
         self._spent_seconds: defaultdict[Hashable, float] = defaultdict(float)
-        """The time that the trials of each kind with a time limit have taken."""
+        """The time that the trials of each kind with a `TimeShare` have taken."""
+        self._begun_trials: defaultdict[Hashable, set[bytes]] = defaultdict(set)
+        """The keys of those trials."""
         self.assignment = ShardAssignment(WHOLE_SCAN, (), ())
         """The cases of this shard. It is final once all requests have been learned."""
         self.newest_requests: Sequence[str] = ()
@@ -177,10 +181,10 @@ class RequestPlanner(Planner[Check, Trial]):
         if trial.preparation is Preparation.RESTART:
             waiting_seconds += self._service.warm_up.seconds
         cost = request_cost(trial, self._knowledge, waiting_seconds)
-        limit = self._time_limit(trial)
-        if limit is None:  # A failed commit is followed by waits for late writes, which most other calls do not need.
-            return Cost((cost.kind, site_kind), cost.seconds)
-        return Cost(limit.kind, cost.seconds, limit.seconds)
+        share = self._time_share(trial)
+        if share is None:  # A failed commit is followed by waits for late writes, which most other calls do not need.
+            return cost._replace(kind=(cost.kind, site_kind))
+        return cost._replace(kind=share.kind, max_count=None if share.limit is None else share.limit.trial_count)
 
     def counted_site(self, site: Site, item: Trial | Exemption) -> CountedSite:
         if not isinstance(item, Trial):
@@ -198,28 +202,34 @@ class RequestPlanner(Planner[Check, Trial]):
         takes_seconds = trial.has_fault("blackhole") or (trial.only_for and trial.impact is Impact.SLOW)
         if has_similar_finding and takes_seconds and not trial.is_repetition:
             return Gap.SIMILAR_FINDING
-        limit = self._time_limit(trial)
-        if limit is not None and self._spent_seconds[limit.kind] > limit.seconds:
-            return limit.gap
-        return None
+        share = self._time_share(trial)
+        if share is None or trial.key in self._begun_trials[share.kind]:
+            return None
+        if share.limit is not None and len(self._begun_trials[share.kind]) >= share.limit.trial_count:
+            return share.limit.gap
+        return Gap.POSTPONED if self._spent_seconds[share.kind] > share.seconds and not self.has_spare_time else None
 
-    def _time_limit(self, trial: Trial) -> TimeLimit | None:
+    def _time_share(self, trial: Trial) -> TimeShare | None:
         if trial.preparation is Preparation.RESTART:
-            return TimeLimit((trial.preparation, trial.dependency), _COLD_TRIALS_SECONDS, Gap.COLD_CALL)
-        if (limit := self._procedures[trial.procedure].time_limit(trial)) is not None:
-            return limit
-        # An accepted timeout must name all requests that lack one. With a limit, each scan would find further ones.
+            return TimeShare((trial.preparation, trial.dependency), _COLD_TRIALS_SECONDS, _COLD_TRIALS)
+        if (share := self._procedures[trial.procedure].time_share(trial)) is not None:
+            return share
+        # An accepted timeout must name all requests that lack one. Otherwise each scan may find further ones.
         if trial.procedure is ProcedureName.HOLD and self._knowledge.lacks_timeout(trial.dependency):
             return None
         if trial.is_optional:
             remaining_seconds = self._started_at + self._knowledge.settings.budget_seconds - now()
-            return TimeLimit(Gap.ENOUGH_HOLDS, _OPTIONAL_TRIALS_SHARE * remaining_seconds, Gap.ENOUGH_HOLDS)
+            return TimeShare(Priority.OPTIONAL, _OPTIONAL_TRIALS_SHARE * remaining_seconds)
         return None
 
-    def note_duration(self, trial: Trial, seconds: float) -> None:
-        """Count the time of a batch against the time limit of its first trial, if that has one."""
-        if (limit := self._time_limit(trial)) is not None:
-            self._spent_seconds[limit.kind] += seconds
+    def note_batch(self, batch: Sequence[Trial], histories: Iterable[History], seconds: float) -> None:
+        """Count the time of a batch against the share of its first trial, and note which of its trials have run."""
+        if (share := self._time_share(batch[0])) is not None:
+            self._spent_seconds[share.kind] += seconds
+        run_keys = {history.trial.key for history in histories}
+        for trial in batch:
+            if trial.key in run_keys and (share := self._time_share(trial)) is not None:
+                self._begun_trials[share.kind].add(trial.key)
 
     def schedule(self, trials: Sequence[Trial], *, apart: bool = False) -> None:
         if apart:

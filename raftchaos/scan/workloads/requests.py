@@ -149,7 +149,7 @@ class RequestWorkload(Workload[Check, Trial, History]):
         started_at = now()
         async with self._health_check.reporting_final_damage():
             histories = await self._batches.run(batch, may_reuse=may_reuse)
-        self.planner.note_duration(batch[0], now() - started_at)
+        self.planner.note_batch(batch, histories, now() - started_at)
         self._learning.notice_slow_pollers()
         for history in histories:
             if not history.took_effect:

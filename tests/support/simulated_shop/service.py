@@ -22,6 +22,8 @@ class Shop:
 
     def __init__(self, database: Database, database_address: str, queue_address: str, payments: Payments) -> None:
         self.is_repaired = False
+        self.delay_seconds = 0.0
+        """How long each request waits before it begins, as on a busy machine."""
         self.has_one_thread = False
         self.has_blocking_driver = False
         """Whether each statement stops all other requests, which run again between two statements."""
@@ -60,6 +62,8 @@ class Shop:
         return web.Response(status=500)
 
     async def _handle(self, path: str, name: str) -> int:
+        if self.delay_seconds:
+            await asyncio.sleep(self.delay_seconds)
         async with self._thread if self.has_one_thread else contextlib.nullcontext():
             with self._pooled_connection() as connection:
                 request = Request(

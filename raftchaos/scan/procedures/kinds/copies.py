@@ -14,7 +14,7 @@ from raftchaos.scan.model.profiles import RequestProfile
 from raftchaos.scan.model.trials import Impact, Trial
 from raftchaos.scan.planning import repetitions
 from raftchaos.scan.planning.observations import SerialCopies
-from raftchaos.scan.procedures.procedure import Procedure, TimeLimit
+from raftchaos.scan.procedures.procedure import Procedure, TimeShare
 from raftchaos.scan.procedures.repetition import (
     ConflictRun,
     CrashRun,
@@ -40,7 +40,7 @@ _LOCK_FAILED: Final = NotTested(
     remedy="Check that the database's user may update that table, and that no other client keeps it locked",
 )
 _CRASH_BUDGET_SHARE: Final = 0.05
-"""The share of the scan's time for crashes.
+"""The share of the scan's time after which further crashes are postponed.
 
 Any crash but the first must be able to end within it, including the restart of the service.
 """
@@ -244,8 +244,7 @@ class Crash(Retry):
     """Kills the service while a reply is held, restarts it, and sends the request again.
 
     Each crash costs a start, and differs from a lost reply mainly in the cleanup that it prevents. After the first
-    crash, only those calls are therefore tried whose lost reply was followed by a further write, and only for a small
-    share of the scan's time.
+    crash, only those calls are therefore tried whose lost reply was followed by a further write.
     """
 
     name = ProcedureName.CRASH
@@ -260,11 +259,11 @@ class Crash(Retry):
     def waiting_seconds(self, trial: Trial) -> float:
         return self._service.warm_up.seconds
 
-    def time_limit(self, trial: Trial) -> TimeLimit | None:
+    def time_share(self, trial: Trial) -> TimeShare | None:
         if self._knowledge.is_replay:
             return None
         seconds = _CRASH_BUDGET_SHARE * self._knowledge.settings.budget_seconds - self._service.warm_up.seconds
-        return TimeLimit(self.name, max(0.0, seconds), Gap.ENOUGH_CRASHES)
+        return TimeShare(self.name, max(0.0, seconds))
 
     def reason_to_skip(self, trial: Trial) -> Exemption | None:
         if (reason := super().reason_to_skip(trial)) is not None:

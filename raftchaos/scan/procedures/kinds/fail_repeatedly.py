@@ -9,7 +9,7 @@ from raftchaos.scan.model.cases import Gap
 from raftchaos.scan.model.procedures import ProcedureName
 from raftchaos.scan.model.trials import Trial
 from raftchaos.scan.procedures.in_flight import Sends
-from raftchaos.scan.procedures.procedure import Procedure, TimeLimit
+from raftchaos.scan.procedures.procedure import Procedure, TimeShare, TrialLimit
 from raftchaos.scan.proxies.tracer import now
 
 _SENDS: Final = 136
@@ -17,17 +17,17 @@ _SENDS: Final = 136
 _SENDS_AT_ONCE: Final = 8
 """The number of concurrent sends. It is so low that a sound pool need not grow much."""
 _MIN_SENDS: Final = 48
-_MAX_SECONDS: Final = 4.0
-"""The time after which a slow request is sent no more, once it has had `_MIN_SENDS`.
+_MAX_SECONDS: Final = 120.0
+"""The time after which a request is sent no more, once it has had `_MIN_SENDS`, which still empty most pools.
 
-That many sends still empty most pools.
+Only a request that takes seconds to fail reaches it. With less, a busy machine would hide a large pool's leak.
 """
-_MAX_REPLAY_SECONDS: Final = 120.0
-"""The time limit in a replay. It is longer, because a replay can pass only after all sends."""
 _CLOSING_SECONDS: Final = 0.3
 """How long the service gets to close its surplus connections."""
 _SECONDS_FOR_DEPENDENCY: Final = 3.0
-"""The time for each dependency after which no further call is made to fail many times."""
+"""The time for each dependency after which further trials are postponed."""
+_TRIALS_FOR_DEPENDENCY: Final = TrialLimit(10, Gap.ENOUGH_LOAD)
+"""Most calls share their code for errors, and each trial sends its request more than a hundred times."""
 
 
 class FailRepeatedly(Procedure):
@@ -35,8 +35,8 @@ class FailRepeatedly(Procedure):
 
     name = ProcedureName.FAIL_REPEATEDLY
 
-    def time_limit(self, trial: Trial) -> TimeLimit:
-        return TimeLimit((self.name, trial.dependency), _SECONDS_FOR_DEPENDENCY, Gap.ENOUGH_LOAD)
+    def time_share(self, trial: Trial) -> TimeShare:
+        return TimeShare((self.name, trial.dependency), _SECONDS_FOR_DEPENDENCY, _TRIALS_FOR_DEPENDENCY)
 
     async def run(self, trial: Trial, grace_seconds: float) -> History:
         tracer = self._tracer
@@ -45,7 +45,7 @@ class FailRepeatedly(Procedure):
         faults = await tracer.inject(trial.faults)
         connections_before = len(tracer.open_connections(trial.dependency))
         started_at = now()
-        deadline = started_at + (_MAX_REPLAY_SECONDS if self._knowledge.is_replay else _MAX_SECONDS)
+        deadline = started_at + _MAX_SECONDS
         failed_calls = 0
         is_exhaustive = False
         async with Sends(tracer) as sends:

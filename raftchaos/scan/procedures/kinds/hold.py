@@ -49,7 +49,7 @@ class Hold(SendOnce):
     name = ProcedureName.HOLD
 
     def waiting_seconds(self, trial: Trial) -> float:
-        seconds = self._knowledge.settings.timeout_seconds
+        seconds = self._knowledge.expected_hold_seconds(trial.dependency)
         return seconds / _HOLDS_AT_ONCE if trial.impact is Impact.HELD_CALL else seconds
 
     async def run_together(self, trials: Sequence[Trial], grace_seconds: float) -> list[History]:

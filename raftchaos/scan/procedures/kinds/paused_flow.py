@@ -17,7 +17,7 @@ from abc import abstractmethod
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import ClassVar, Final
+from typing import Final
 
 from msgspec import structs
 
@@ -42,14 +42,14 @@ from raftchaos.scan.model.trace import TrialFault
 from raftchaos.scan.model.trials import JobState, Trial
 from raftchaos.scan.planning import after_response
 from raftchaos.scan.procedures.in_flight import Sends, tear_down_flows
-from raftchaos.scan.procedures.procedure import Procedure, TimeLimit
+from raftchaos.scan.procedures.procedure import Procedure, TimeShare
 from raftchaos.scan.procedures.request import FlowStep, LaterRead
 from raftchaos.scan.procedures.shutdown import finish_shutdown
 from raftchaos.scan.procedures.state_watch import BrokerWatch, ValueWatch, WatchedRun
 from raftchaos.scan.proxies.tracer import now
 
 _BUDGET_SHARE: Final = 0.15
-"""The share of a scan's time after which no further restart begins. Long outages have a share of the same size.
+"""The share of a scan's time after which further restarts are postponed. Long outages have an equal share.
 
 Races and retries find more for their time, so they must keep most of it.
 """
@@ -125,7 +125,6 @@ class _AfterResponse(Procedure):
     """The common course of both procedures. A subclass brings about the fault."""
 
     max_attempts = 2
-    _time_limit_gap: ClassVar[Gap]
 
     @abstractmethod
     async def _disturb(self, run: _Run, values: ValueWatch) -> Stop | None:
@@ -136,10 +135,10 @@ class _AfterResponse(Procedure):
 
     # ---- Planning
 
-    def time_limit(self, trial: Trial) -> TimeLimit | None:
+    def time_share(self, trial: Trial) -> TimeShare | None:
         if self._knowledge.is_replay:
             return None
-        return TimeLimit(self.name, _BUDGET_SHARE * self._knowledge.settings.budget_seconds, self._time_limit_gap)
+        return TimeShare(self.name, _BUDGET_SHARE * self._knowledge.settings.budget_seconds)
 
     def prerequisite(self, trial: Trial) -> Trial | None:
         runs = self._service.normal_runs[trial.site]
@@ -462,7 +461,6 @@ class LongOutage(_AfterResponse):
     """Keeps a dependency down from a job's first call to it, until the time is up or the attempts have stopped."""
 
     name = ProcedureName.LONG_OUTAGE
-    _time_limit_gap = Gap.ENOUGH_OUTAGES
 
     def waiting_seconds(self, trial: Trial) -> float:
         return self._knowledge.settings.outage_seconds
@@ -488,7 +486,6 @@ class RestartBetweenSteps(_AfterResponse):
 
     name = ProcedureName.RESTART
     may_restart_service = True
-    _time_limit_gap = Gap.ENOUGH_RESTARTS
     _can_keep_job_queued = True
 
     def waiting_seconds(self, trial: Trial) -> float:

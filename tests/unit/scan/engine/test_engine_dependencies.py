@@ -74,7 +74,7 @@ async def test_a_statement_without_the_timeout_of_its_client_is_found_and_replay
 async def test_steps_take_turns_at_further_held_calls_and_a_scan_passes_without_the_rest(shop: SimulatedShop) -> None:
     await shop.repair()
 
-    result = await shop.scan("review quote members", ["timeout", "wrong_status"], budget_seconds=60.0)
+    result = await shop.scan("review quote members", ["timeout", "wrong_status"], budget_seconds=24.0)
 
     cases = [case for case in result.cases if case.check == "timeout"]
     held = {case.site for case in cases if case.trials}
@@ -82,7 +82,7 @@ async def test_steps_take_turns_at_further_held_calls_and_a_scan_passes_without_
         Site("POST /review", "database", "SELECT accounts"),
         Site("POST /quote", "database", "SELECT entries"),
     } < held
-    assert any(case.reason == Gap.ENOUGH_HOLDS for case in cases)
+    assert any(case.reason == Gap.POSTPONED for case in cases)
     assert result.is_complete
     assert not any(counted.reason for counted in result.sites)
 

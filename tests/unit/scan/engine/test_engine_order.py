@@ -154,10 +154,10 @@ async def test_the_other_writes_of_a_transaction_wait_until_its_commit_is_tested
     assert position("send", "postgresql_error", "name=INSERT shipments") > last_at_commit
 
 
-@pytest.mark.parametrize(("start_seconds", "is_crashed_again"), [(1.0, True), (20.0, False)])
+@pytest.mark.parametrize(("start_seconds", "is_postponed"), [(1.0, False), (20.0, True)])
 @pytest.mark.simulation
-async def test_a_further_crash_is_not_begun_unless_its_start_fits_into_the_time_for_crashes(
-    shop: SimulatedShop, start_seconds: float, is_crashed_again: bool
+async def test_a_further_crash_comes_last_unless_its_start_fits_into_the_time_for_crashes(
+    shop: SimulatedShop, start_seconds: float, is_postponed: bool
 ) -> None:
     async def start_slowly() -> None:
         await asyncio.sleep(start_seconds)
@@ -168,13 +168,13 @@ async def test_a_further_crash_is_not_begun_unless_its_start_fits_into_the_time_
 
     await shop.scan(
         "note export",
-        ["unsafe_retry"],
+        ["unsafe_retry", "wrong_status"],
         on_trial=lambda history, _: procedures.append(history.trial.procedure),
         start_seconds=start_seconds,
     )
 
-    assert (procedures.count(ProcedureName.CRASH) > 1) is is_crashed_again
-    assert ProcedureName.CRASH in procedures
+    assert procedures.count(ProcedureName.CRASH) > 1
+    assert (procedures[-1] is ProcedureName.CRASH) is is_postponed
 
 
 async def test_a_dependency_whose_fault_has_broken_the_service_is_tested_before_the_calls(

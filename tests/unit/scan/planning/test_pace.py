@@ -45,7 +45,7 @@ def test_trials_that_overlap_or_need_no_run_lower_the_estimate(pace: Pace[Trial]
 def test_slow_trials_that_will_be_skipped_do_not_count() -> None:
     pending = trials(Impact.HELD_CALL, 10)
     assert Pace[Trial](lambda trial: Cost(None, 10.0), lambda trial: trial in pending[2:]).seconds_for(pending) == 20.0
-    assert Pace[Trial](lambda trial: Cost(None, 10.0, 25.0), lambda trial: False).seconds_for(pending) == 30.0
+    assert Pace[Trial](lambda trial: Cost(None, 10.0, 3), lambda trial: False).seconds_for(pending) == 30.0
 
 
 def test_a_trial_is_expected_to_take_its_waits_in_addition_to_its_sends() -> None:
@@ -56,3 +56,15 @@ def test_a_trial_is_expected_to_take_its_waits_in_addition_to_its_sends() -> Non
     without_wait = request_cost(hang, knowledge, waiting_seconds=0.0).seconds
     assert 0 < without_wait < knowledge.settings.timeout_seconds
     assert request_cost(hang, knowledge, waiting_seconds=10.0).seconds == pytest.approx(without_wait + 10.0)
+
+
+def test_a_kind_that_has_not_run_is_expected_to_send_as_slowly_as_the_others() -> None:
+    def cost_of(trial: Trial) -> Cost:
+        waiting_seconds = 10.0 if trial.impact is Impact.HELD_CALL else 0.0
+        return Cost(trial.impact, 0.1 + waiting_seconds, send_seconds=0.1)
+
+    pace = Pace(cost_of, lambda trial: False)
+    for trial in trials(Impact.SINGLE_FAILURE, 100):
+        pace.note([trial], 0.5)
+    assert pace.seconds_for(trials(Impact.OUTAGE, 10)) == pytest.approx(5.0, rel=0.02)
+    assert pace.seconds_for(trials(Impact.HELD_CALL, 1)) == pytest.approx(10.5, rel=0.02)

@@ -414,7 +414,7 @@ def test_only_calls_may_lack_time(kind: SiteKind, changes: dict[str, Any], verdi
     result = result_with(REQUIRED, sites(kind, 9, 1, Gap.OUT_OF_TIME), stopped_by=Gap.OUT_OF_TIME, **changes)
     report = build_scan_report(replace(result, duration_seconds=600, missing_seconds=290))
     assert report.verdict is verdict
-    assert "scan again with --max-duration=18m." in report.summary
+    assert "scan again with --max-duration=17m." in report.summary
 
 
 @pytest.mark.parametrize(("stopped_by", "text"), [(None, "No check had"), (Gap.OUT_OF_TIME, "Nothing was tested")])

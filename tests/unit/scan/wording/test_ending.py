@@ -49,8 +49,8 @@ SHARD = ScannedShard(
 
 
 def printed_ending(report: ScanReport, details: str = DETAILS) -> list[str]:
-    """Return what follows the findings and the suspicions in a terminal, without the blank line before it."""
-    bare = replace(report, findings=(), former_findings=(), suspicions=(), trials=None)
+    """Return what follows the findings and the other lists in a terminal, without the blank line before it."""
+    bare = replace(report, findings=(), former_findings=(), suspicions=(), out_of_time=(), trials=None)
     blank_line, *lines = (render_markup(str(part), color=False) for part in scan_parts(bare, details=details))
     assert not blank_line
     return lines
