@@ -49,9 +49,9 @@ def body_within[B: ApiRequestBody](body: B, scope: NamespaceScope) -> B:
 def _experiment_within(document: Any, scope: NamespaceScope) -> Any:
     """Return an experiment whose steps act on the pods of the namespace, unless they name another target."""
     match _with_namespace(document, scope):
-        case {"metadata": {**metadata}} as placed if isinstance(metadata.get("annotations") or {}, Mapping):
-            annotations = {**(metadata.get("annotations") or {}), RESOURCE_ANNOTATION: "true"}
-            return {**placed, "metadata": {**metadata, "annotations": annotations}}
+        case {"metadata": {**metadata}, **rest} if isinstance(given := metadata.get("annotations") or {}, Mapping):
+            annotations = {**given, RESOURCE_ANNOTATION: "true"}
+            return {**rest, "metadata": {**metadata, "annotations": annotations}}
         case placed:
             return placed
 

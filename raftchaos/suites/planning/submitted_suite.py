@@ -47,9 +47,9 @@ def resolve_submitted_suite(source: str, document: object) -> SubmittedSuite:
     """
     check_size(len(msgspec.json.encode(document)), source)
     match document:
-        case {"metadata": {"name": str(name), "namespace": str(namespace)} as metadata} if "/" in name:
+        case {"metadata": {"name": str(name), "namespace": str(namespace)} as metadata, **rest} if "/" in name:
             bare_metadata = {**metadata, "name": name.removeprefix(f"{namespace}/")}
-            saved = parse_suite({**document, "metadata": bare_metadata}, source).renamed(name)
+            saved = parse_suite({**rest, "metadata": bare_metadata}, source).renamed(name)
         case _:
             saved = parse_suite(document, source)
     check_settings(saved.suite, source)

@@ -62,7 +62,7 @@ def overview(links: Sequence[LinkResult], weak_services: Collection[str]) -> mod
             :_MAX_OVERVIEW_LINKS
         ]
         hint = f"The worst {len(shown)} of {len(links)} links"
-    blocks = [model.Figure(_figure(shown, weak_services)), model.note(hint)] if links else []
+    blocks: list[model.Block] = [model.Figure(_figure(shown, weak_services)), model.note(hint)] if links else []
     return model.HtmlOnly(model.Section("Who calls whom", blocks, css_class="map"))
 
 

@@ -40,7 +40,7 @@ class Layout(NamedTuple):
 
 def lay_out(services: Sequence[str], edges: Sequence[Edge], size_of: Callable[[str], float], gap: float) -> Layout:
     """Return the layout of one or more services. `size_of` gives their extent in a layer, `gap` their distance."""
-    layer_of: dict[_Vertex, int] = {**_assign_layers(services, edges)}
+    layer_of: dict[_Vertex, int] = dict(_assign_layers(services, edges).items())
     paths: dict[Edge, list[_Vertex]] = {}
     neighbors: dict[_Vertex, list[_Vertex]] = defaultdict(list)
     for edge in edges:

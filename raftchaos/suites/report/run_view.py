@@ -87,10 +87,11 @@ def _view(
 def _with_words(state: ClusterState, cell: MatrixCell, key: CellKey | None) -> MatrixCell:
     if cell.task is None or key is None:
         return cell
+    grounds = grounds_of_task(state, key, cell.task)
     if cell.harm is not None and (service := state.seen_services.get(cell.position.service)):
         protocols = (link.protocol for link in service.links if link.dependency == cell.position.dependency)
         cell = replace(cell, protocol=next(protocols, None))
-    return with_words(cell, grounds_of_task(state, key, cell.task))
+    return with_words(cell, grounds)
 
 
 def run_rows(state: ClusterState, suite: str | None = None) -> tuple[SuiteRunRow, ...]:

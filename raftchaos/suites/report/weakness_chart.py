@@ -89,7 +89,7 @@ def _requests_plot(subject: str, counts: dict[str, list[int]], interval_ms: int,
         for kind, values in counts.items()
     }
     top = max(map(sum, zip(*rates.values(), strict=True)))
-    floors = [top] * len(rates["good"])
+    floors = [float(top)] * len(rates["good"])
     shapes = []
     for kind, values in rates.items():
         outline = ""

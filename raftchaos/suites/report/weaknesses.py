@@ -72,7 +72,7 @@ def group_failures(cells: Sequence[MatrixCell]) -> list[CellGroup]:
     for cell in cells:
         cells_by_link[cell.position.service, cell.position.dependency].append(cell)
     groups: dict[object, list[MatrixCell]] = defaultdict(list)
-    causes = {}
+    causes: dict[object, WeaknessCause] = {}
     for cell in sorted((cell for cell in cells if cell.harm is not None), key=rank):
         cause = _cause_of(cell, cells_by_link[cell.position.service, cell.position.dependency])
         is_about_link = cause not in _CAUSES_IN_THE_SERVICE and cell.blamed_caller is None

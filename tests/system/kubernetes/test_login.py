@@ -43,7 +43,16 @@ class ApiWithUsers(KubernetesApi):
         super().__init__(root)
         self.certificate = root / "ann.crt"
         self.key = root / "ann.key"
-        options = ["-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/O=developers/CN=ann"]
+        options = [
+            "-x509",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:P-256",
+            "-nodes",
+            "-subj",
+            "/O=developers/CN=ann",
+        ]
         subprocess.run(["openssl", "req", *options, "-keyout", self.key, "-out", self.certificate], check=True)
 
     def _start_api_server(self) -> None:
