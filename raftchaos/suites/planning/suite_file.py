@@ -28,8 +28,10 @@ from raftchaos.suites.planning.suite_document import (
     with_contents,
 )
 
-_HEADER: Final = """\
-# The services and links that get faults. After an edit, run `raftchaos suite save` on this folder with --replace.
+_SAVE_ADVICE: Final = "run `raftchaos suite save` on this folder with --replace"
+_APPLY_ADVICE: Final = "run `kubectl apply --server-side -f` on this file"
+_HEADER: Final = f"""\
+# The services and links that get faults. After an edit, {_SAVE_ADVICE}.
 # `raftchaos init --all` adds what is new, and keeps your edits.
 """
 _EXAMPLES: Final = {
@@ -167,7 +169,8 @@ class SuiteFile:
         examples = "".join(f"  # {example}\n" for key, example in _EXAMPLES.items() if key not in self.spec)
         services_last = dict(sorted(self.spec.items(), key=lambda item: item[0] == "services"))
         text = render_yaml({**self.document, "spec": services_last})
-        return _HEADER + text.replace("\nspec:\n", f"\nspec:\n{examples}", 1)
+        header = _HEADER.replace(_SAVE_ADVICE, _APPLY_ADVICE) if "namespace" in self.document["metadata"] else _HEADER
+        return header + text.replace("\nspec:\n", f"\nspec:\n{examples}", 1)
 
     def _updated_text(self, old: Mapping[str, Any]) -> str:
         text = self.texts[self.path].decode("utf-8-sig")
