@@ -24,6 +24,7 @@ from raftchaos.common.errors import Unreachable
 from raftchaos.common.text import format_names
 lazy from raftchaos.client.api_client import Client
 lazy from raftchaos.client.messages.cluster import ClusterStatus, NodeView
+lazy from raftchaos.client.next_limits import next_limits_note
 lazy from raftchaos.client.state_difference import describe_difference, difference_remedy
 lazy from raftchaos.raft.no_quorum import full_disk_remedy
 lazy from raftchaos.raft.quorum import Quorum
@@ -81,8 +82,10 @@ def command(strong: bool, wait: bool, node: str | None, peers: str, output: str)
 
 def _with_warnings_of(node: str, status: ClusterStatus) -> ClusterStatus:
     """Return the status with the warnings of one node. Whether it is safe to start still depends on all nodes."""
+    is_note_about_nodes = status.next_limits_note == next_limits_note(status)  # It may say that they are withheld.
     return replace(
         status,
+        next_limits_note=None if is_note_about_nodes else status.next_limits_note,
         warnings=tuple(warning for warning in status.warnings if warning.node == node),
         unchecked_nodes=tuple(unchecked for unchecked in status.unchecked_nodes if unchecked.node == node),
         report_ages={name: age for name, age in status.report_ages.items() if name == node},

@@ -68,8 +68,7 @@ def next_limit_lines(status: ClusterStatus) -> list[str]:
         insight = next_limit.insight
         text = insight.outlook if insight.objective else f"{next_limit.node}: {insight.outlook}"
         lines.append(_styled(text, insight.status))
-    # The status may have been narrowed to one node, so the peer's own note does not apply.
-    note = next_limits_note(status)
+    note = status.next_limits_note or next_limits_note(status)
     return lines if note is None else [*lines, escape(note)]
 
 
