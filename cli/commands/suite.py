@@ -440,7 +440,9 @@ async def _find_suite(client: Client, name: str) -> SuiteView | None:
 async def _find_runs(client: Client, name: str) -> SuiteRuns:
     """Return the run with this ID, or else those of the suite with this name, newest first. Raises `NotFound`."""
     listed = await client.suite_run_list()
-    runs = [run for run in listed.runs if run.id == name] or [run for run in listed.runs if run.suite == name]
+    runs = [run for run in listed.runs if run.id == name]
+    if name and not runs:  # The peer knows the namespace in which a bare name is meant. An empty name would list all.
+        runs = list(await client.suite_runs(name))
     if runs:
         return SuiteRuns(runs=tuple(runs), now_ms=listed.now_ms)
     if await _find_suite(client, name) is not None:
