@@ -119,7 +119,7 @@ class Views:
                 yield f"  {summary.expand_run(run).id} on {run.node}: {run.status} {run.reason}".rstrip()
         else:
             for run in self._state.runs_of(task):
-                yield f"  {run.id} on {run.node}: {run.status} {run_reason_text(run)}".rstrip()
+                yield f"  {run.id} on {run.node}: {run.status} {run_reason_text(run, namespace='')}".rstrip()
 
     def _faults(self) -> list[str]:
         return [

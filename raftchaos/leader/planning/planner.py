@@ -279,7 +279,8 @@ def _explain_deadline(round_: PlanningRound, progress: Progress) -> Explanation:
         return explanation.extended(NeverApproved())
     for run in (*progress.runs, *progress.redirects):
         if not run.ended:
-            return explanation.extended(RunUnfinished(str(run.id), str(run.status), run_reason_text(run)))
+            reason = run_reason_text(run, namespace=task.orchestration.namespace)
+            return explanation.extended(RunUnfinished(str(run.id), str(run.status), reason))
     return explanation
 
 

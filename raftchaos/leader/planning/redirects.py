@@ -111,7 +111,8 @@ def supervise(round_: PlanningRound, progress: Progress, state: RedirectState) -
     for run in progress.redirects:
         waited_ms = round_.now_ms - max(holding_since_ms, run.planned_ms)
         if run.status is RunStatus.PLANNED and waited_ms > 1000 * GRANT_TIMEOUT_SECONDS:
-            return [SkipRun(term, str(run.id), run_reason_text(run) or run_reasons.NOT_REQUESTED)]
+            reason = run_reason_text(run, namespace=task.orchestration.namespace)
+            return [SkipRun(term, str(run.id), reason or run_reasons.NOT_REQUESTED)]
     if late_runs:
         # Faults that are active on other nodes must still be judged while this waits.
         return _plan_second_attempts(round_, progress, late_runs) or ([] if state.is_starting else None)

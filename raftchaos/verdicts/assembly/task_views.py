@@ -206,7 +206,10 @@ def _unfinished_view(task: Task, runs: Sequence[Run], now_ms: int) -> TaskView:
             continue_on_failure=step.continue_on_failure,
             index=index,
             status=_step_status(runs_by_step.get(index, [])),
-            runs=tuple(_run_view(run) for run in sorted(runs_by_step.get(index, []), key=lambda run: run.id)),
+            runs=tuple(
+                _run_view(run, task.orchestration.namespace)
+                for run in sorted(runs_by_step.get(index, []), key=lambda run: run.id)
+            ),
             when="" if step.when is None else str(step.when),
         )
         for index, step in enumerate(without_secrets(task.orchestration).steps)
@@ -241,7 +244,9 @@ def _summary_view(task: FinishedTask, now_ms: int) -> TaskView:
             pods=step.pods,
             index=step.index,
             status=step.status,
-            runs=tuple(_run_view(task.expand_run(run)) for run in task.runs if run.id.step == step.index),
+            runs=tuple(
+                _run_view(task.expand_run(run), task.namespace) for run in task.runs if run.id.step == step.index
+            ),
             effects=step.effects,
         )
         for step in task.steps
@@ -397,8 +402,8 @@ def _unfinished_row(task: Task, runs: Sequence[Run], now_ms: int) -> TaskRow:
     )
 
 
-def _run_view(run: Run) -> RunView:
-    """Return the view of a run."""
+def _run_view(run: Run, namespace: str) -> RunView:
+    """Return the view of a run of a task in this namespace."""
     view = RunView(
         id=str(run.id),
         iteration=run.id.iteration,
@@ -411,7 +416,7 @@ def _run_view(run: Run) -> RunView:
         active_ms=run.active_ms,
         ended_ms=run.ended_ms,
         duration_seconds=run.duration_seconds,
-        reason=run_reason_text(run),
+        reason=run_reason_text(run, namespace=namespace),
         effects=run.effects,
         coverage=tuple(map(Coverage.from_effect, run.effects)),
         target_lost_ms=run.faults_ended_ms if run.target_loss else 0,

@@ -6,15 +6,18 @@ from raftchaos.cluster.state import obstacles
 from raftchaos.cluster.state.runs import Run
 
 
-def run_reason_text(run: Run) -> str:
-    """Return what a run is waiting for, or else the reason with which it has ended, or an empty string."""
-    return run.reason if run.obstacle is None else _describe(run.obstacle)
+def run_reason_text(run: Run, *, namespace: str) -> str:
+    """Return what a run is waiting for, or else the reason with which it has ended, or an empty string.
 
-
-def _describe(obstacle: obstacles.RunObstacle) -> str:
-    match obstacle:
+    Args:
+        namespace: That of the run's task. Its readers may have no access to other namespaces, and to their tasks.
+    """
+    match obstacle := run.obstacle:
+        case None:
+            return run.reason
         case obstacles.TooManyNodes(node_count, limiting_task, max_nodes):
-            return f"limit: {node_count} nodes would have faults, but the task {limiting_task} allows {max_nodes}"
+            holder = "another task" if namespace and limiting_task != run.id.task else f"the task {limiting_task}"
+            return f"limit: {node_count} nodes would have faults, but {holder} allows {max_nodes}"
         case obstacles.TooManyPods(pod_count, max_pods):
             return f"limit: {pod_count} pods would have faults, but a running task allows {max_pods}"
         case obstacles.TargetsBusy(targets, node):

@@ -136,6 +136,6 @@ def _format_command(command: c.Command, result: dict[str, Any], state: ClusterSt
     error = result.get("error")
     if isinstance(command, c.StartRun) and result.get("retryable") and not result.get("repeated"):
         run = state.runs[RunId.parse(command.run)]
-        error = run_reason_text(run) if run.obstacle else error
+        error = run_reason_text(run, namespace="") if run.obstacle else error
     answer = "" if result.get("ok") else f" -> REFUSED {result.get('code')}: {error}"
     return f"{command.kind} {arguments[:160]}{answer}{' (repeated)' if result.get('repeated') else ''}"

@@ -67,6 +67,7 @@ _ABSENCE_REASONS: Final = frozenset(
     }
 )
 """The values of `Run.reason` that indicate an absent node."""
+_FOREIGN_REVERT_FAILED: Final = "a fault outside this namespace could not be reverted"
 _NOTICEABLE_UNREADY_MS: Final = 1000
 """A pod that was unready for less than this time is treated as if it had stayed ready."""
 _AFTEREFFECT_MS: Final = 10_000
@@ -184,7 +185,16 @@ def _node_problems(
             else:
                 is_confounder = is_target and not _may_have_stressed(task, runs, name, incident)
             if is_confounder:
-                yield _node_event(incident.reason, name, incident.since_ms, runs)
+                yield _node_event(_visible_reason(state, task, incident), name, incident.since_ms, runs)
+
+
+def _visible_reason(state: ExecutionState, task: Task, incident: NodeIncident) -> str:
+    """Return the reason of an incident, unless that begins with the ID of a run of another namespace."""
+    other_id = incident.reason.partition("/")[0]
+    is_about_task = other_id in state.tasks or other_id in state.finished_tasks
+    if is_about_task and task.orchestration.namespace not in ("", _bounds_of(state, other_id).namespace):
+        return _FOREIGN_REVERT_FAILED
+    return incident.reason
 
 
 def _may_have_stressed(task: Task, runs: Iterable[Run], node: str, incident: NodeIncident) -> bool:

@@ -90,7 +90,7 @@ def test_no_more_pods_than_allowed_have_faults_at_once() -> None:
     (own_run,), (other_run,), (same_pod_run,) = (driver.state.runs_of(task) for task in ("t", "other", "same"))
     assert driver.start(own_run, "n1")["granted"]
     assert assert_refused(driver.start(other_run, "n2"), "refused")["retryable"]
-    assert "2 pods would have faults" in run_reason_text(driver.run(str(other_run.id)))
+    assert "2 pods would have faults" in run_reason_text(driver.run(str(other_run.id)), namespace="")
     assert driver.start(same_pod_run, "n1")["granted"]
 
 

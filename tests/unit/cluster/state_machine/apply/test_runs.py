@@ -4,6 +4,7 @@ import re
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from raftchaos.cluster.admission import admission
 from raftchaos.cluster.state_machine import commands as c
@@ -79,7 +80,7 @@ def test_nothing_is_granted_while_halted_paused_or_over() -> None:
 def wait_reason(driver: StateMachineDriver, run: str, **changes: Any) -> str:
     """Request a run that has to wait, and return the reason that users see."""
     assert assert_refused(start_run(driver, run, **changes), "refused")["retryable"]
-    return run_reason_text(driver.run(run))
+    return run_reason_text(driver.run(run), namespace="")
 
 
 def test_a_limit_counts_every_node_that_may_be_under_a_fault() -> None:
@@ -91,12 +92,15 @@ def test_a_limit_counts_every_node_that_may_be_under_a_fault() -> None:
     driver.now_ms += 500
     assert wait_reason(driver, limited) == "limit: 2 nodes would have faults, but the task limited allows 1"
     assert driver.run(limited).deferred_ms == driver.now_ms
+    waiting = driver.run(limited)
+    behind_another = replace(waiting, obstacle=replace(waiting.obstacle, limiting_task="secret"))
+    assert run_reason_text(behind_another, namespace="shop").endswith("but another task allows 1")
     driver.must(c.RunFinished(other, "n2", 1, "revertFailed", "stuck"))
     assert "limit" in wait_reason(driver, limited)
     driver.nodes["n2"].incarnation = 2
     driver.must(driver.registration("n2", incarnation=2))  # it has reverted everything
     assert start_run(driver, limited)["granted"]
-    assert run_reason_text(driver.run(limited)) == ""
+    assert run_reason_text(driver.run(limited), namespace="") == ""
 
 
 def test_the_limit_of_every_running_task_holds() -> None:
@@ -138,7 +142,7 @@ def test_faults_of_one_type_share_a_proxy_if_their_matchers_differ() -> None:
     assert request_run("b", match={"path": ["/b"], "method": ["GET"]})["granted"]
     assert request_run("c")["granted"]
     assert_refused(request_run("d", match={"method": ["GET"], "path": ["/a"]}, statusCode=500), "refused")
-    assert "overlapping target" in run_reason_text(driver.run("d/1/0/n1/1"))
+    assert "overlapping target" in run_reason_text(driver.run("d/1/0/n1/1"), namespace="")
 
 
 def test_the_obstacle_of_a_run_fits_into_the_space_of_that_run() -> None:

@@ -99,6 +99,18 @@ def test_a_hanging_proxy_process_of_another_node_is_a_confounder_if_it_had_clien
         assert confounder_between(driver, until=frozen_at) == expected
 
 
+@pytest.mark.parametrize(("namespace", "is_named"), [("", True), ("mail", True), ("shop", False)])
+def test_the_failed_revert_of_another_namespace_is_a_confounder_without_a_name(namespace: str, is_named: bool) -> None:
+    driver = StateMachineDriver(1)
+    driver.accept("t", orchestration("parallel", step("one", 100), namespace=namespace))
+    driver.accept("secret", orchestration("parallel", step("one", 100), namespace="mail"))
+    driver.pass_time(2)
+    driver.must(c.NodeDegraded(1, "n1", 1, ["secret/0/0/n1/0 could not be reverted: no such pod"]))
+    confounder = confounder_between(driver)
+    assert isinstance(confounder, NodeUnhealthy)
+    assert ("secret" in confounder.problem) is is_named
+
+
 def test_events_outside_the_window_are_not_confounders() -> None:
     driver = StateMachineDriver(2)
     active_run(driver)
