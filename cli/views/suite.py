@@ -187,5 +187,5 @@ def runs_table(runs: Sequence[SuiteRunRow]) -> TableContent:
 
 def _format_passed(run: SuiteRunRow) -> str:
     if run.ended_ms is None:
-        return f"{run.counts.passed} so far"
+        return f"{run.counts.tested} tested"  # Until then, the other counts are mostly those of earlier runs.
     return f"{run.counts.passed} of {run.counts.applicable}" if run.counts.tested else "none tested"

@@ -72,7 +72,7 @@ async def test_a_saved_suite_is_controlled_by_its_name(served: ServedPeers, ask:
     first_id, second_id = served.peers[0].state.suite_runs
     assert f"Waiting for the run {first_id}" in (await ask("suite", "show", second_id)).out
     assert "%" not in (await ask("suite", "show", first_id)).out
-    assert "0 so far" in (await ask("suite", "list")).out
+    assert "0 tested" in (await ask("suite", "list")).out
     assert (await ask("suite", "delete", "weekly")).code == 0
     assert (await ask("suite", "cancel", "weekly")).code == 0
     assert [run.stop_reason for run in served.peers[0].state.suite_runs.values()] == [StopReason.CANCELLED] * 2
