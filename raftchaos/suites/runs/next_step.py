@@ -54,7 +54,8 @@ def next_step(state: ClusterState, run: SuiteRun, now_ms: int) -> commands.Leade
     if run.began_ms is not None and attempt is None:
         is_complete = all(entry.attempts for entry in order.pending_entries(run))
         return _finish(state, run, now_ms) if is_complete else _stop(state, run, StopReason.OUT_OF_TIME)
-    if run.is_out_of_time(now_ms) and not awaits_turn:
+    gets_new_window = run.began_ms is None and run.id != next(iter(state.suite_runs))
+    if run.is_out_of_time(now_ms) and not (awaits_turn or gets_new_window):
         return _stop(state, run, StopReason.OUT_OF_TIME)
     if run.lacks_lease(now_ms):
         return _stop(state, run, StopReason.ABANDONED) if _is_abandoned(state, run, now_ms) else None

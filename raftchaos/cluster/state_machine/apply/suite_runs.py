@@ -223,8 +223,8 @@ def begin_suite_run(transaction: Transaction, command: commands.BeginSuiteRun) -
     run = transaction.suite_runs.get(command.id)
     if run is None:
         return run_not_found(command.id)
-    older_ids = takewhile(lambda other_id: other_id != run.id, transaction.suite_runs)
-    if run.status is not SuiteRunStatus.PENDING or not set(older_ids).issubset(command.independent_runs):
+    older_ids = set(takewhile(lambda other_id: other_id != run.id, transaction.suite_runs))
+    if run.status is not SuiteRunStatus.PENDING or not older_ids.issubset(command.independent_runs):
         return results.refuse(results.CONFLICT, f"the run {run.id} is {run.status}, or it is not its turn")
     if command.revision != run.revision:
         return suite_has_changed(run)
@@ -239,6 +239,8 @@ def begin_suite_run(transaction: Transaction, command: commands.BeginSuiteRun) -
         # The copies always fit, because the resumed run's own entries give way to them.
         entries |= _kept_entries(transaction, entries, resumed, command.kept)
     now_ms = transaction.context.wall_ms
+    if older_ids:  # It may have waited for them, until a watch or a save has shown that it need not.
+        run = _with_moved_window(run, now_ms)
     begun = replace(
         run,
         entries=tuple(entries.values()),
@@ -297,27 +299,24 @@ def finish_suite_run(transaction: Transaction, command: commands.FinishSuiteRun)
         finished = replace(finished, has_tested=any(entry.has_new_conclusion for entry in run.entries))
     transaction.suite_runs.drop(run.id)
     for waiting_id in command.waiting_runs:
-        _move_window(transaction, waiting_id)
+        waiting = transaction.suite_runs.get(waiting_id)
+        if waiting is not None and waiting.current is None:
+            transaction.suite_runs.put(waiting_id, _with_moved_window(waiting, transaction.context.wall_ms))
     suite_run_history.add(transaction, finished)
     data = {"suite": run.name, "suiteRun": run.id, "stopReason": to_plain(run.stop_reason), **to_plain(command.outcome)}
     transaction.emit(EventType.SUITE_RUN_ENDED, data)
     return results.ok(suiteRun=run.id)
 
 
-def _move_window(transaction: Transaction, run_id: str) -> None:
+def _with_moved_window(run: SuiteRun, now_ms: int) -> SuiteRun:
     """Give a run back the time that it has waited. Of the suites that share an hour, only one would otherwise run."""
-    run = transaction.suite_runs.get(run_id)
-    if run is None or run.current is not None:
-        return
-    now_ms = transaction.context.wall_ms
     waited_ms = max(now_ms - run.waits_since_ms, 0)
-    moved = replace(
+    return replace(
         run,
         waited_ms=run.waited_ms + waited_ms,
         window_ends_ms=None if run.window_ends_ms is None else run.window_ends_ms + waited_ms,
         idle_since_ms=run.idle_since_ms if run.began_ms is None else now_ms,
     )
-    transaction.suite_runs.put(run.id, moved)
 
 
 def _result_for_known_run(transaction: Transaction, run_id: str) -> CommandResult:

@@ -132,6 +132,21 @@ def test_a_save_that_joins_two_running_suites_makes_the_younger_wait_without_usi
     assert mail.window_ends_ms == window_ends_ms + shop.ended_ms - waits_since_ms
 
 
+def test_a_run_that_turns_out_to_be_independent_after_a_long_wait_has_its_whole_window(cluster: SuiteCluster) -> None:
+    cluster.planned_seconds = 200
+    cluster.service_map = system_of({"shop": ["shopdb"]})
+    begin_all(cluster, suite_for("shop"), suite_for("mail", windowSeconds=300))
+    cluster.advance(350)
+    assert cluster.view("mail").progress.waiting_for_run == "shop", "no watch has seen mail"
+    cluster.service_map = system_of(CALLS)
+    for command in _memory_commands(cluster):
+        cluster.must(command)
+    cluster.advance(3)
+    mail = cluster.view("mail")
+    assert mail.status is SuiteRunStatus.RUNNING
+    assert mail.window_ends_ms == pytest.approx(cluster.now_ms + 300_000, abs=3000)
+
+
 def test_each_new_leader_continues_all_runs(cluster: SuiteCluster) -> None:
     begin_all(cluster, suite_for("shop"), suite_for("mail"))
     while cluster.state.suite_runs:
