@@ -37,8 +37,22 @@ def independent_runs(state: ClusterState, run: SuiteRun) -> tuple[str, ...]:
     scope = scope_of(state, run) if others else None
     if scope is None:
         return ()
-    other_scopes = {other.id: scope_of(state, other) for other in others}
-    return tuple(other for other, each in other_scopes.items() if each is not None and each.isdisjoint(scope))
+    independent = []
+    for other in others:
+        other_scope = scope_of(state, other)
+        is_apart = other_scope is not None and other_scope.isdisjoint(scope)
+        if is_apart and not (_old_task_may_reach(state, run, other) or _old_task_may_reach(state, other, run)):
+            independent.append(other.id)
+    return tuple(independent)
+
+
+def _old_task_may_reach(state: ClusterState, run: SuiteRun, other: SuiteRun) -> bool:
+    """Return whether a run's task may come from an earlier version of its suite, whose scope has met another run's."""
+    task = None if run.revision == 0 or run.current_task is None else state.tasks.get(run.current_task)
+    if task is None:
+        return False
+    independence = task.orchestration.independence
+    return independence is None or not independence.includes(other.id)
 
 
 def awaited_runs(state: ClusterState, run: SuiteRun) -> list[str]:

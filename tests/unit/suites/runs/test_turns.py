@@ -147,6 +147,19 @@ def test_a_run_that_turns_out_to_be_independent_after_a_long_wait_has_its_whole_
     assert mail.window_ends_ms == pytest.approx(cluster.now_ms + 300_000, abs=3000)
 
 
+def test_a_task_keeps_others_waiting_although_a_save_has_narrowed_its_suite(cluster: SuiteCluster) -> None:
+    checks = [{"url": "https://front.example/"}]
+    save(cluster, suite_for("shop", checks=checks))
+    cluster.must(c.StartSavedSuite("shop", "shop"))
+    begin_all(cluster, suite_for("mail", checks=checks))
+    cluster.advance(5)
+    save(cluster, suite_for("shop"))
+    cluster.advance(5)
+    assert len(cluster.started) == 1, "the task of shop still has the check"
+    cluster.advance(CELL_SECONDS)
+    assert all(run.current is not None for run in cluster.state.suite_runs.values())
+
+
 def test_each_new_leader_continues_all_runs(cluster: SuiteCluster) -> None:
     begin_all(cluster, suite_for("shop"), suite_for("mail"))
     while cluster.state.suite_runs:
