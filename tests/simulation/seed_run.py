@@ -16,7 +16,7 @@ from tests.simulation.cluster import Cluster
 from tests.simulation.machine import Machine
 from tests.simulation.nemesis import Nemesis
 from tests.simulation.peer import PeerProcess
-from tests.simulation.suite_workload import SuiteWorkload
+from tests.simulation.suite_workload import SuiteWorkload, TeamSuiteWorkload
 from tests.simulation.turnover import Turnover
 from tests.simulation.workload import Workload
 from tests.simulation.world import World
@@ -317,12 +317,13 @@ class SuiteSeedRun(SeedRun):
     """The run of one seed with suites. No user cancels anything after the repair, so every run must end by itself."""
 
     recovery_seconds = SUITE_RECOVERY_SECONDS
+    workload_type = SuiteWorkload
 
     def __init__(self, seed: int, seconds: float) -> None:
         super().__init__(seed, seconds)
         self._rng = self.world.rng("suite plan")
         self.cancel_after = SUITE_RECOVERY_SECONDS
-        self.workload = SuiteWorkload(self.cluster, every=0.3)
+        self.workload = self.workload_type(self.cluster, every=0.3)
         self.nemesis = Nemesis(self.cluster, every=self._rng.choice((0.8, 2.0)))
         self.world.at(self._rng.uniform(*LEADER_LIFETIME_SECONDS), self._kill_leader)
 
@@ -332,6 +333,12 @@ class SuiteSeedRun(SeedRun):
             self.world.at(self._rng.uniform(*LEADER_LIFETIME_SECONDS), self._kill_leader)
             if (leader := self.cluster.leader()) is not None:
                 leader.machine.kill_main()
+
+
+class TeamSuiteSeedRun(SuiteSeedRun):
+    """The same with suites that mostly share nothing."""
+
+    workload_type = TeamSuiteWorkload
 
 
 def _is_due(peer: PeerProcess, schedule: AnySchedule) -> bool:

@@ -4,7 +4,7 @@ import gc
 import logging
 from collections.abc import Callable
 
-from tests.simulation.seed_run import Report, RestSeedRun, SeedRun, SuiteSeedRun, TurnoverRun
+from tests.simulation.seed_run import Report, RestSeedRun, SeedRun, SuiteSeedRun, TeamSuiteSeedRun, TurnoverRun
 
 GC_THRESHOLD = 50_000
 """The allocations between garbage collections. The default is 700, but a simulation creates few cycles."""
@@ -28,6 +28,11 @@ def run_rest_seed(seed: int, seconds: float) -> Report:
 def run_suite_seed(seed: int, seconds: float) -> Report:
     """Run one seed in which users run suites, and leaders are killed, for `seconds`."""
     return _run_quietly(lambda: SuiteSeedRun(seed, seconds).run())
+
+
+def run_team_suite_seed(seed: int, seconds: float) -> Report:
+    """Run one seed in which suites run side by side, and leaders are killed, for `seconds`."""
+    return _run_quietly(lambda: TeamSuiteSeedRun(seed, seconds).run())
 
 
 def _run_quietly(run: Callable[[], Report]) -> Report:

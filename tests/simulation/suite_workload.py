@@ -2,6 +2,8 @@
 
 from collections.abc import Callable
 
+from msgspec.structs import replace
+
 from raftchaos.cluster.state.suite_runs import WINDOW_MARGIN_MS, SuiteRunOptions
 from raftchaos.cluster.state_machine import commands as c
 from raftchaos.experiments.cell_definition import CellDefinition
@@ -11,7 +13,7 @@ from raftchaos.experiments.suite_plan import CellEvent, CellSelector, ServiceSet
 from raftchaos.experiments.suites import SUITE_RENEWAL_SECONDS, ResolvedSuite, SavedSuite
 from raftchaos.faults.spec.traffic_access import Consent
 from tests.simulation.peer import PeerProcess
-from tests.simulation.suites import CALLS, simulated_experiment
+from tests.simulation.suites import CALLS, TEAM_CALLS, simulated_experiment
 from tests.simulation.workload import Workload
 
 CELLS = ("front-shop-slow", "shop-db-slow", "shop-db-down", "mail-db-slow")
@@ -21,6 +23,7 @@ PLANNED_ESTIMATE_SECONDS = 37
 """The time that a window must have for a cell that has never run."""
 RENEWAL_COUNTS = (0, 0, 1, 100)
 """How often a command renews its lease before it is killed."""
+SHOP_SUITE_SHARE = 0.15
 
 
 class SuiteWorkload(Workload):
@@ -44,9 +47,12 @@ class SuiteWorkload(Workload):
         self._write(peer, description, lambda target: target.services.execute(command))
 
     def _submit_run(self, peer: PeerProcess) -> None:
+        self._submit_run_of(peer, "once")
+
+    def _submit_run_of(self, peer: PeerProcess, name: str) -> None:
         run_id = f"run{self._count}"
         options = SuiteRunOptions(is_attended=self._rng.random() < 0.4, resume=self._rng.random() < 0.2)
-        self._execute(peer, f"submit {run_id}", c.SubmitSuiteRun(run_id, self._suite("once"), options))
+        self._execute(peer, f"submit {run_id}", c.SubmitSuiteRun(run_id, self._suite(name), options))
         if options.is_attended:
             self._world.at(SUITE_RENEWAL_SECONDS, self._renew, run_id, self._rng.choice(RENEWAL_COUNTS))
 
@@ -114,3 +120,18 @@ class SuiteWorkload(Workload):
 
     def _cell(self, name: str) -> ResolvedOrchestration:
         return simulated_experiment(name, CellDefinition(*name.split("-")), self._rng)
+
+
+class TeamSuiteWorkload(SuiteWorkload):
+    """A workload in which most suites test one service of a team, so that their runs can go side by side."""
+
+    def _submit_run(self, peer: PeerProcess) -> None:
+        self._submit_run_of(peer, f"team{self._count}")
+
+    def _suite(self, name: str) -> ResolvedSuite:
+        suite = super()._suite(name)
+        if self._rng.random() < SHOP_SUITE_SHARE:
+            return suite
+        service = self._rng.choice(list(TEAM_CALLS))
+        services = (ServiceSettings(service, tuple(TEAM_CALLS[service])),)
+        return replace(suite, experiments=(), plan=replace(self._plan(suite.may_restart_services), services=services))

@@ -27,6 +27,8 @@ RESTART = "restart"
 BUSY_SHARE = 0.05
 CALLS = {"front": ["shop"], "shop": ["db", "cache"], "mail": ["db"]}
 """The dependencies of each simulated service."""
+TEAM_CALLS = {"wiki": ["pages"], "bank": ["ledger"], "blog": ["posts"], "feed": ["posts"]}
+"""Further services, whose calls every watch sees. Only the last two have anything in common."""
 SEEN_SHARE = 0.7
 TASK_DEADLINE = 15.0
 _PASSED = (Verdict.PASSED, CellOutcome.SURVIVED, None)
@@ -67,7 +69,9 @@ class SimulatedSurroundings:
             raise Busy("the nodes are watching already")
         calls = {service: [name for name in names if rng.random() < SEEN_SHARE] for service, names in CALLS.items()}
         releases = {service: rng.choice(("1", "1", "2")) for service in CALLS}
-        return system_of({**calls, "db": [], "cache": []}, releases, protocol=rng.choice((None, None, "http")))
+        return system_of(
+            {**calls, **TEAM_CALLS, "db": [], "cache": []}, releases, protocol=rng.choice((None, None, "http"))
+        )
 
     async def look_up_services(self, experiment: ResolvedOrchestration) -> ResolvedOrchestration:
         """Give a planned experiment a fault that the simulated nodes have, since they run no services."""

@@ -14,7 +14,7 @@ import pytest
 
 from raftchaos.cluster.state.autopilot import ChangeReason
 from tests.simulation.seed_run import Report
-from tests.simulation.seeds import run_rest_seed, run_seed, run_suite_seed, run_turnover_seed
+from tests.simulation.seeds import run_rest_seed, run_seed, run_suite_seed, run_team_suite_seed, run_turnover_seed
 
 SEEDS = 20
 BATCH = 10
@@ -29,6 +29,7 @@ REST_SECONDS = 30.0  # Enough for about two rests.
 ENDS_OF_RESTS = {"rest ended by an entry", "rest ended by silence"}
 QUICK_SUITE_SEEDS = (1,)
 SUITE_SEEDS = range(1, 41)
+TEAM_SUITE_SEEDS = range(1, 31)
 SUITE_SECONDS = 12.0
 SUITE_SITUATIONS = {
     "repetition",
@@ -162,6 +163,15 @@ def test_a_further_seed_with_suites_violates_no_invariant(
     seed: int, worker: Pool, other_worker: Pool, pytestconfig: pytest.Config
 ) -> None:
     check_in_workers(run_suite_seed, seed, SUITE_SECONDS, worker, other_worker, pytestconfig)
+
+
+@pytest.mark.simulation
+@pytest.mark.timeout(900)
+def test_suites_that_run_side_by_side_violate_no_invariant() -> None:
+    reports = [run_team_suite_seed(seed, SUITE_SECONDS) for seed in TEAM_SUITE_SEEDS]
+    for report in reports:
+        assert_no_violation(report)
+    assert sum("suite task beside another" in report.counts for report in reports) >= len(reports) / 2
 
 
 def check_in_workers(
