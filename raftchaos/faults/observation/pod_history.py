@@ -1,8 +1,8 @@
 """Derives the incidents of a pod from two readings of its status, and from its events. Nothing here performs I/O.
 
-The status shows that a container has ended or turned unready, and names an OOM kill or an eviction. Only the events
-show that a probe has failed, and only as text. The kubelet drops most events of a pod after a burst of 25, so the lack
-of one proves nothing.
+The status shows that a container has ended or turned unready, and names an OOM kill. Only the events show that a probe
+has failed, or that a pod whose containers exit with 0 was evicted. The kubelet drops most events of a pod after a burst
+of 25, so the lack of one proves nothing.
 """
 
 import re
@@ -39,7 +39,7 @@ _NODE_SHORTAGE: Final = re.compile(r"low on resource: ([a-z-]+)")
 def find_incidents(before: Json, pod: Json, read_events: Callable[[], Sequence[Json]]) -> list[PodIncident]:
     """Return what has happened to a pod between two readings. `read_events` is called only if that is needed."""
     if _is_evicted(pod):
-        return [] if _is_evicted(before) else [_eviction(pod)]
+        return [] if _is_evicted(before) else [_eviction(pod, pod["status"].get("message", ""))]
     if "deletionTimestamp" in pod["metadata"]:
         return []  # Its containers end because they were asked to.
     earlier_statuses = _container_statuses(before)
@@ -75,9 +75,8 @@ def _is_evicted(pod: Json) -> bool:
     return bool(pod["status"].get("reason") == "Evicted")
 
 
-def _eviction(pod: Json) -> PodIncident:
+def _eviction(pod: Json, message: str) -> PodIncident:
     name = pod["metadata"]["name"]
-    message = pod["status"].get("message", "")
     for resource, pattern in _EXCEEDED_LIMITS:
         if exceeded := pattern.search(message):
             return PodIncident(IncidentKind.EVICTED, name, resource=resource, limit=exceeded["limit"])
@@ -90,14 +89,18 @@ def _explain_end(pod: Json, container: Json, end: Json, read_events: Callable[[]
     if end.get("reason") == "OOMKilled":
         limit = container.get("resources", {}).get("limits", {}).get("memory")
         return PodIncident(IncidentKind.OUT_OF_MEMORY, *names, resource="memory", limit=limit)
+    events = read_events()
+    if eviction := next((event for event in events if event.get("reason") == "Evicted"), None):
+        return _eviction(pod, eviction.get("message", ""))
     killing_kinds = [kind for kind in (IncidentKind.LIVENESS, IncidentKind.STARTUP) if f"{kind}Probe" in container]
-    if not killing_kinds:
+    # A pod that would restart its container ends only if it was made to.
+    has_pod_ended = pod["status"].get("phase") in ("Succeeded", "Failed")
+    if not (killing_kinds or has_pod_ended):
         return PodIncident(IncidentKind.OWN_EXIT, *names)
     if not (end.get("startedAt") and end.get("finishedAt")):  # The runtime has lost the container.
         return PodIncident(IncidentKind.UNEXPLAINED, *names)
     started_at = datetime.fromisoformat(end["startedAt"])
     finished_at = datetime.fromisoformat(end["finishedAt"])
-    events = read_events()
     for kind in killing_kinds:
         pod_grace_seconds = pod["spec"].get("terminationGracePeriodSeconds", _DEFAULT_GRACE_SECONDS)
         grace_seconds = container[f"{kind}Probe"].get("terminationGracePeriodSeconds", pod_grace_seconds)

@@ -74,7 +74,7 @@ def advise_on_incident(finding: ServiceFinding, dependency: str) -> str | None:
             return _advise_on_probe(incident, problem, dependency)
         case IncidentKind.OUT_OF_MEMORY | IncidentKind.EVICTED:
             return _advise_on_resource(incident, dependency)
-        case IncidentKind.OWN_EXIT if finding.cause is ServiceCause.CRASHED:
+        case IncidentKind.OWN_EXIT if finding.cause in (ServiceCause.CRASHED, ServiceCause.RESTARTED):
             return f"{fixes.keep_running(dependency)} `kubectl logs --previous` shows the log from before the restart."
         case IncidentKind.STARTUP | IncidentKind.OWN_EXIT | IncidentKind.UNEXPLAINED:
             return None

@@ -111,3 +111,12 @@ def test_an_eviction_has_its_resource(message: str, resource: str | None, limit:
     evicted = pod(restarted(), {"reason": "Evicted", "message": message})
     assert incidents(evicted) == [PodIncident(IncidentKind.EVICTED, "web-1", resource=resource, limit=limit)]
     assert incidents(evicted, before=evicted) == []
+
+
+def test_only_an_event_shows_the_eviction_of_a_pod_that_exits_with_0() -> None:
+    completed = pod({"ready": False, "state": restarted()["lastState"]}, {"phase": "Succeeded"})
+    evicted = event("Evicted", "Pod ephemeral local storage usage exceeds the total limit of containers 8Mi. ")
+    assert incidents(completed, evicted) == [
+        PodIncident(IncidentKind.EVICTED, "web-1", resource="ephemeral-storage", limit="8Mi")
+    ]
+    assert [incident.kind for incident in incidents(completed)] == [IncidentKind.UNEXPLAINED]
