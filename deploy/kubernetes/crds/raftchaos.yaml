@@ -1249,7 +1249,7 @@ spec:
                     description: 'Safeguards to switch off. selfHarm: spares the peers'' own traffic when a host is cut off,
                       and rejects other faults that would cut a peer off from its cluster or from loopback, and faults that
                       fill the file system that holds /, the peer''s data or its logs; kubeletProbes: exempts the kubelet''s
-                      probes from proxy faults, so that pods stay in their service.'
+                      probes from network faults, so that pods stay ready.'
                     type: array
                     x-kubernetes-list-type: set
                     items:
