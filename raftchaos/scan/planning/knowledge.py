@@ -55,6 +55,11 @@ from raftchaos.scan.planning.shared_steps import same_steps
 
 _RECENT_HOLD_COUNT: Final = 16
 """The number of held calls from which the wait at further ones is estimated. A client has few different timeouts."""
+_UNKNOWN_HOLD_SHARE: Final = 1 / 3
+"""The share of the scan's timeout that is expected before the first held call.
+
+Either the client gives up sooner than the scan, or the finding makes most other such trials needless.
+"""
 
 
 @dataclass(frozen=True)
@@ -375,7 +380,7 @@ class Knowledge:
     def expected_hold_seconds(self, dependency: str) -> float:
         """Return how long a request is likely to wait for a call that gets no reply, judging by the trials so far."""
         waits = self._recent_hold_seconds.get(dependency)
-        return statistics.fmean(waits) if waits else self.settings.timeout_seconds
+        return statistics.fmean(waits) if waits else _UNKNOWN_HOLD_SHARE * self.settings.timeout_seconds
 
     def background_work(self, dependency: str) -> list[BackgroundCall]:
         """Return the background calls to a dependency that a trial can wait for."""

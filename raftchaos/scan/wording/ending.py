@@ -80,13 +80,13 @@ def advise_on_time(result: ScanResult) -> str:
         duration = f"{_SECONDS_STEP * math.ceil(seconds / _SECONDS_STEP)}s"
     else:
         duration = f"{math.ceil(seconds / 60)}m"
-    return f"scan again with --max-duration={duration}{' or more' if _may_plan_much_more(result) else ''}"
+    return f"scan again with --max-duration={duration}{' (a rough guess)' if _is_estimate_rough(result) else ''}"
 
 
-def _may_plan_much_more(result: ScanResult) -> bool:
+def _is_estimate_rough(result: ScanResult) -> bool:
     """Return whether a scan has ended before it has seen a request's calls, or a client's timeout.
 
-    Many slow trials are planned only after that.
+    These decide which slow trials are due.
     """
     lacks_dependency = any(missed.kind is SiteKind.DEPENDENCY for missed in result.missed_trials)
     lacks_operation = any(operation.gap is Gap.OUT_OF_TIME for operation in result.operations)
@@ -153,6 +153,8 @@ def _describe_reason(result: ScanResult, decision: Decision) -> str | None:
         return None
     if decision.verdict is Verdict.INCONCLUSIVE:
         return f"Why: {_describe_obstacles(obstacles, result)}."
+    if result.stopped_by is Gap.OUT_OF_TIME:  # The next step of a failed scan is its finding.
+        return f"Incomplete: {explain_gap(Gap.OUT_OF_TIME).cause}, so {advise_on_time(result)}."
     return None if result.stopped_by is None else f"Incomplete: {_plain(explain_gap(result.stopped_by).cause)}."
 
 

@@ -36,7 +36,7 @@ _NOT_STARTED: Final = NotTested(
     GapKind.OUT_OF_SCOPE,
     remedy="Put its command after `--`",
 )
-_WATCH_SECONDS: Final = 6.0
+_WATCH_SECONDS: Final = 2.0
 """A guess of the time for which a trial watches the service."""
 _STARTS_PER_TRIAL: Final = 2
 """The start that a trial tests or needs, and the normal one after it."""

@@ -111,6 +111,18 @@ def test_a_flow_gets_a_finding_in_its_last_step_and_its_replay_passes_after_the_
 
 
 @pytest.mark.release
+def test_two_programs_share_their_steps_and_a_set_up_step_gets_no_faults(shop: Shop) -> None:
+    flows = [shop.flow(*flow_command("curl"), argument) for argument in ("first", "second")]
+
+    result = shop.scan(*flows, "--set-up=POST /carts", "--check=swallowed_error")
+
+    assert [request.name for request in result.requests if request.is_set_up] == ["POST /carts", "POST /carts (2)"]
+    assert {request.same_as for request in result.requests} == {None, "GET /products", CHECKOUT}
+    assert {case.site.request for case in result.cases if case.trials} <= {"GET /products", CHECKOUT}
+    assert [finding.requests for finding in result.findings] == [(CHECKOUT,)]
+
+
+@pytest.mark.release
 def test_a_finding_is_printed_with_its_line_before_the_scan_ends(shop: Shop) -> None:
     progress = shop.run(shop.flow(*flow_command("curl")), "--check=swallowed_error").stderr
 

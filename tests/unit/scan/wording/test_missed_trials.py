@@ -6,6 +6,7 @@ from raftchaos.scan.reports.document import scan_document
 from raftchaos.scan.results.report import MissedChecks, MissedWork
 from raftchaos.scan.results.scan_result import ScanResult, SkippedRequest
 from raftchaos.scan.results.sites import MissedTrials, SiteKind
+from raftchaos.scan.wording.ending import advise_on_time
 from raftchaos.scan.wording.missed_trials import describe_missed_work
 from raftchaos.scan.wording.summary import build_scan_report
 
@@ -31,6 +32,15 @@ def test_no_site_and_no_request_is_left_out_however_many_there_are() -> None:
         ),
     )
     assert [work.subject for work in unreached] == [f"GET /{number}" for number in range(9)]
+
+
+def test_the_advised_duration_is_called_rough_until_the_dependencies_are_tested() -> None:
+    def advice(kind: SiteKind) -> str:
+        missed = MissedTrials(kind, Site(dependency="db"), ("timeout",))
+        return advise_on_time(ScanResult(missed_trials=(missed,), duration_seconds=60.0, missing_seconds=30.0))
+
+    assert advice(SiteKind.CALL) == "scan again with --max-duration=100s"
+    assert advice(SiteKind.DEPENDENCY) == "scan again with --max-duration=100s (a rough guess)"
 
 
 def test_the_terminal_counts_what_lacks_time_and_the_report_names_all_of_it() -> None:
