@@ -261,6 +261,8 @@ class Aftermath(ApiObject, frozen=True, kw_only=True):
     accepted_jobs: int = 0
     """The jobs of the audits that the system accepted meanwhile."""
     finished_jobs: int = 0
+    longest_pause_seconds: int = 0
+    """The longest time between two bad requests."""
 
     @property
     def are_requests_harmed(self) -> bool:
@@ -340,8 +342,8 @@ class CellJudgment(ApiObject, frozen=True, kw_only=True):
     """For a long outage, the time for which the dependency has refused connections."""
     figures: CellFigures | None = None
     weakening: Weakening | None = None
-    blamed_caller: str | None = None
-    """The caller that was broken or suspected at the end, if that was not the tested service."""
+    blamed_instead: str | None = None
+    """The caller or the dependency that was broken or suspected at the end, if that was not the tested service."""
     restart_effect: RestartEffect | None = None
     """The effect of the last restart that has followed the experiment, if any has."""
     aftermath: Aftermath | None = None
@@ -350,7 +352,12 @@ class CellJudgment(ApiObject, frozen=True, kw_only=True):
     @property
     def blamed_service(self) -> str:
         """The service that a finding about the end of the experiment concerns."""
-        return self.blamed_caller or self.position.service
+        return self.blamed_instead or self.position.service
+
+    @property
+    def blames_dependency(self) -> bool:
+        """Whether the fault has broken the other end of its link."""
+        return self.blamed_instead is not None and self.blamed_instead == self.position.dependency
 
     @property
     def is_weaker(self) -> bool:

@@ -179,6 +179,8 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
     """The `MappedService.release` of the cell's service, if a suite run has started the experiment and knew that."""
     independence: Independence | None = None
     """None unless a suite run has started the experiment."""
+    min_confirmation_seconds: Annotated[float, Meta(ge=0, le=MAX_STEP_DURATION)] = 0.0
+    """For how long a recovery must last, if the harm is known to pause for longer than the usual time."""
     repaired_services: tuple[str, ...] = ()
     """The services that work as intended, by the word of the submitter, whatever earlier tasks have left broken."""
     secrets: Mapping[str, str | None] = field(default_factory=dict)

@@ -17,7 +17,7 @@ from raftchaos.experiments.cells import CellPosition
 from raftchaos.node.context import PeerContext
 from raftchaos.node.observation.report_collector import ReportCollector
 from raftchaos.node.wakeups import watch_state
-from raftchaos.suites.judging.blame import with_broken_caller
+from raftchaos.suites.judging.blame import with_marked_service
 from raftchaos.suites.judging.history import add_result, position_of
 from raftchaos.suites.judging.judge import judge_cell
 from raftchaos.suites.judging.judged_cell import JudgedCell, encode_cell, unjudged_tasks
@@ -34,7 +34,7 @@ async def collect_and_judge(
 ) -> JudgedCell:
     """Ask the nodes for their records of a finished task, and judge its cell."""
     report = await reports.collect(summary, peer.state, peer.machine.applied_index, int(1000 * peer.clock.wall()))
-    return with_broken_caller(judge_cell(position, summary, report), report, peer.state)
+    return with_marked_service(judge_cell(position, summary, report), report, peer.state)
 
 
 class CellRecorder:

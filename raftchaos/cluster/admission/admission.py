@@ -54,8 +54,8 @@ _DEPENDENCY_CALLS_BYTES = limits.MAX_NAME_LENGTH + limits.MAX_PROXY_NAME_LENGTH 
 _REACH_BYTES = 8 * limits.MAX_NAME_LENGTH
 """The size of the reason about a fault's reach, which holds at most six names."""
 _REQUEST_COUNTS_BYTES = 64
-_SERVICE_HABITS_BYTES: Final = 46
-"""The size of `Evaluation.service_wait_ms` and `connects_for_each_call`, and of the longer header that they need."""
+_SERVICE_HABITS_BYTES: Final = 67
+"""The size of `Evaluation.service_wait_ms` and the two flags after it, and of the longer header that they need."""
 _SWITCH_BYTES = limits.MAX_SERVICE_REASON_BYTES + 32
 _SERVICE_NAMES_BYTES = limits.MAX_TASK_SERVICES * (limits.MAX_PROXY_NAME_LENGTH + 2)
 

@@ -77,5 +77,7 @@ class Evaluation(Record, frozen=True, omit_defaults=True):
     """The longest time for which one of those requests has waited, or None if none was seen."""
     connects_for_each_call: bool = False
     """Whether the service kept opening and closing connections to the dependency before the faults, and kept none."""
+    is_dependency_failing: bool = False
+    """Whether the dependency still failed more of the service's calls at the end than before the faults."""
     damage: TaskDamage = ()
     """What the services of those probes still lacked at the end. A finished task's summary leaves it out."""

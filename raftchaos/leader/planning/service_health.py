@@ -15,6 +15,7 @@ from raftchaos.experiments.reasons.steady_state import NotRecovered, NotRecovere
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import exit_code
 from raftchaos.probes.spec.resolved import ProbePhase
+from raftchaos.suites.judging.blame import breakable_dependency
 from raftchaos.suites.runs.ladder import by_blame, way_to_users
 
 
@@ -46,7 +47,7 @@ def _stand_in_name(experiment: ResolvedOrchestration) -> str:
 
 
 def _may_vouch_for(experiment: ResolvedOrchestration, dependency: str) -> bool:
-    """Return whether a pass speaks for a dependency. A Kubernetes user could name any in the cell's annotation."""
+    """Return whether a task speaks for a dependency. A Kubernetes user could name any in the cell's annotation."""
     namespaces = {experiment.namespace, *(rule.namespace for step in experiment.steps for rule in step.pod_rules)}
     namespace, separator, _ = dependency.partition("/")
     return experiment.impersonation is None or (bool(separator) and namespace in namespaces)
@@ -64,7 +65,10 @@ def _broken_services(experiment: ResolvedOrchestration, summary: FinishedTask, d
     callers = {probe.watched_service for probe in experiment.steady_state if probe.watch_role == "caller"}
     broken = proven - {short_name(caller) for caller in callers if caller}
     has_lasting_failure = any(_shows_lasting_failure(reason, is_healthy_again=is_healthy_again) for reason in reasons)
-    if not broken and (proven or has_lasting_failure):
+    dependency = breakable_dependency(experiment.cell) if summary.evaluation.is_dependency_failing else None
+    if dependency is not None and (proven or has_lasting_failure) and _may_vouch_for(experiment, dependency):
+        broken = {dependency}
+    elif not broken and (proven or has_lasting_failure):
         way = way_to_users(experiment)
         has_one_tested_service = len(set(way) - callers) == 1
         broken = {by_blame(way, damage)[0] if has_one_tested_service else _stand_in_name(experiment)}

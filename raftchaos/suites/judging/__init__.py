@@ -29,7 +29,7 @@ conditions that the service broke. The label names the worst harm, so the first 
 - `judge` has the rules. Start reading here.
 - `user_harm` chooses the watcher whose requests a cell counts, and `aftermath` counts the harm that has lasted.
 - `evidence` reads the facts for them from the task's report.
-- `blame` names the caller that is broken, if the tested service is not.
+- `blame` names the caller or the dependency that is broken, if the tested service is not.
 - `grounds` chooses the reasons and the cause that the cell keeps, which `raftchaos.suites.report.cell_text` words.
 - `judged_cell` is the result, and its stored form. `compact` is the form in which it is kept for good.
 - `history` adds the result to the earlier ones of its cell, and `weakening` compares its figures with theirs.

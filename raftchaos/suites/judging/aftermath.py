@@ -1,12 +1,14 @@
 """Reads from a task's timeline what the users met while a service should have been well again, and was not."""
 
 from collections.abc import Iterable, Sequence
+from itertools import pairwise
 from typing import Final
 
 from raftchaos.experiments.cells import Aftermath, CellFinding
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.suites.judging.user_harm import job_watchers, user_watchers
 from raftchaos.verdicts.results.report import TaskReport
+from raftchaos.verdicts.results.timeline import WatcherRole, WatcherSeries
 
 _LASTING_FINDINGS: Final = (
     CellFinding.STAYED_BROKEN,
@@ -46,6 +48,9 @@ def measure_aftermath(report: TaskReport, finding: CellFinding | None, counted_a
     watchers = user_watchers(report, counted_at)
     failed = total(watcher.failed for watcher in watchers)
     late = total(watcher.late for watcher in watchers)
+    # The checks usually send fewer requests than the real clients, so they see longer pauses.
+    checks = [watcher for watcher in report.timeline.watchers if watcher.role is WatcherRole.CHECK]
+    longest_pause = max(_longest_pause(group, first, end) for group in (watchers, checks))
     audits = job_watchers(report)
     return Aftermath(
         fault_seconds=max(1, round((fault_end_ms - fault.start_ms) / 1000)),
@@ -53,4 +58,12 @@ def measure_aftermath(report: TaskReport, finding: CellFinding | None, counted_a
         requests=RequestCounts(total(watcher.good for watcher in watchers) + failed + late, failed, late),
         accepted_jobs=total(audit.good for audit in audits) + total(audit.late for audit in audits),
         finished_jobs=total(audit.done for audit in audits),
+        longest_pause_seconds=round(longest_pause * report.interval_ms / 1000),
     )
+
+
+def _longest_pause(watchers: Iterable[WatcherSeries], first: int, end: int) -> int:
+    """Return the most intervals between two in which any of some watchers saw a bad request."""
+    bad_series = [series for watcher in watchers for series in (watcher.failed, watcher.late)]
+    bad_intervals = {index for series in bad_series for index, count in enumerate(series[first:end]) if count}
+    return max((later - earlier - 1 for earlier, later in pairwise(sorted(bad_intervals))), default=0)

@@ -44,6 +44,7 @@ class _Aftermath(Record, frozen=True, array_like=True):
     requests: tuple[Count, Count, Count]
     accepted_jobs: Count
     finished_jobs: Count
+    longest_pause_seconds: Count = 0
 
 
 class _Result(Record, frozen=True, array_like=True, omit_defaults=True):
@@ -64,7 +65,7 @@ class _Result(Record, frozen=True, array_like=True, omit_defaults=True):
     weakening: _Weakening | None
     counting_caller: str | None = None
     """The `counted_at`, unless that is the tested service."""
-    blamed_caller: str | None = None
+    blamed_instead: str | None = None
     restart_effect: RestartEffect | None = None
     aftermath: _Aftermath | None = None
 
@@ -144,7 +145,12 @@ def _result_of(judgment: CellJudgment) -> _Result:
     aftermath = None
     if met := judgment.aftermath:
         aftermath = _Aftermath(
-            met.fault_seconds, met.seconds, astuple(met.requests), met.accepted_jobs, met.finished_jobs
+            met.fault_seconds,
+            met.seconds,
+            astuple(met.requests),
+            met.accepted_jobs,
+            met.finished_jobs,
+            met.longest_pause_seconds,
         )
     return _Result(
         outcome=judgment.outcome,
@@ -161,7 +167,7 @@ def _result_of(judgment: CellJudgment) -> _Result:
         outage_seconds=judgment.outage_seconds,
         figures=None if judgment.figures is None else stored_figures(judgment.figures),
         weakening=weakening,
-        blamed_caller=judgment.blamed_caller,
+        blamed_instead=judgment.blamed_instead,
         restart_effect=judgment.restart_effect,
         aftermath=aftermath,
     )
@@ -184,6 +190,7 @@ def _judgment_of(result: _Result, position: CellPosition, experiment: str, task:
             requests=RequestCounts(*met.requests),
             accepted_jobs=met.accepted_jobs,
             finished_jobs=met.finished_jobs,
+            longest_pause_seconds=met.longest_pause_seconds,
         )
     has_real_requests = result.requests is not None and not result.are_own_requests
     return CellJudgment(
@@ -204,7 +211,7 @@ def _judgment_of(result: _Result, position: CellPosition, experiment: str, task:
         outage_seconds=result.outage_seconds,
         figures=None if result.figures is None else shown_figures(result.figures),
         weakening=weakening,
-        blamed_caller=result.blamed_caller,
+        blamed_instead=result.blamed_instead,
         restart_effect=result.restart_effect,
         aftermath=aftermath,
     )

@@ -106,7 +106,7 @@ def judge_cell(position: CellPosition, summary: FinishedTask, report: TaskReport
         has_unchecked_work=evidence.has_unchecked_work(position, report, outcome),
         outage_seconds=evidence.outage_seconds(position, report),
         figures=evidence.measure_figures(summary, report, harm),
-        blamed_caller=caller_in_finding(summary, report, finding),
+        blamed_instead=caller_in_finding(summary, report, finding),
         aftermath=measure_aftermath(report, finding, harm.service),
     )
     return JudgedCell(judgment, gather_grounds(summary, report, outcome))

@@ -24,40 +24,46 @@ from raftchaos.suites.planning.service_plan import RESTART_SECONDS
 _NAME_PREFIX: Final = "restart-"
 _RECOVERY_SECONDS: Final = 25.0
 """The time that the users get to be well before the next service is restarted. The verdict takes some 15 s more."""
+_PAUSES_OF_CURE: Final = 3.0
+"""A cure lasts this many times as long as the harm has ever paused. After seven random pauses, the chance that the next
+is so long is below 1 %. Unlike a share of bad requests, a pause also describes a harm that comes in bursts."""
+_MAX_CONFIRMATION_SECONDS: Final = 180.0
 
 
 def restart_experiment(
     broken: ResolvedOrchestration,
     *,
-    caller: ResolvedOrchestration | None = None,
+    other: ResolvedOrchestration | None = None,
     nodes: Sequence[str] = (),
     tested_nodes: Sequence[str] = (),
     pods: Sequence[str] = (),
     others: Iterable[ResolvedOrchestration] = (),
     command: Sequence[str] = (),
     also_restarts: Collection[str] = (),
-    is_last: bool = True,
+    has_full_time: bool = True,
+    harm_pause_seconds: int = 0,
 ) -> ResolvedOrchestration:
-    """Return the experiment that restarts the service of a cell, or a caller. Its exit code is 0 if the harm is gone.
+    """Return the experiment that restarts the service of a cell, or another. Its exit code is 0 if the harm is gone.
 
     The result has the consent `restartService`, so that must have come from the user.
 
     Args:
         broken: The experiment after which a service may be broken. It must have a cell.
-        caller: An experiment that tests the caller which is to be restarted, or None for the service of `broken`.
-        nodes: The nodes on which to restart. Without them, a caller is restarted wherever it runs, and the tested
-            service where the rule of `broken` selects it.
+        other: An experiment that tests the caller or the dependency to restart, or None for the service of `broken`.
+        nodes: The nodes on which to restart. Without them, another service is restarted wherever it runs, and the
+            tested one where the rule of `broken` selects it.
         tested_nodes: The nodes on which `broken` has observed its service, if they are known.
         pods: The names of the pods to delete. Without them, one pod is chosen.
         others: The other experiments of the suite. They may show that the service runs in pods, or name its command.
         command: The command that restarts the service, if its settings have one.
         also_restarts: The other services that may go down with it. A node refuses the restart if any more would.
-        is_last: Whether no other restart waits for the result of this one.
+        has_full_time: Whether the users get as long to be well as in `broken`, rather than `_RECOVERY_SECONDS`.
+        harm_pause_seconds: The longest time for which the harm has paused by itself.
     """
-    own = caller or broken
+    own = other or broken
     assert own.cell is not None
     service = own.cell.service
-    related = [own, *(other for other in others if other.environment == broken.environment)]
+    related = [own, *(each for each in others if each.environment == broken.environment)]
     steps = [step for experiment in related for step in experiment.steps if service in step.services]
     source = own  # The experiment that the fault comes from. Its need for approval comes with it.
     if any(step.pod_rules for step in steps):
@@ -74,16 +80,16 @@ def restart_experiment(
         fault = _with_also_restarts(fault, also_restarts)
         pod_rules = ()
         targets = TargetRule(tuple(nodes)) if nodes else own.targets
-        if caller is not None:
+        if other is not None:
             targets = replace(targets, count=None, percent=None)
     step = ResolvedStep("restarts", fault.type, (fault,), float(RESTART_SECONDS), pod_rules=pod_rules)
     probes = [probe for probe in broken.steady_state if _needs_no_baseline(probe)]
-    if caller is not None and broken.targets_pods:  # These requests would go to the pods of the caller.
+    if other is not None and broken.targets_pods:  # These requests would go to the pods of the other service.
         probes = [probe for probe in probes if probe.watches_service or probe.source_nodes is not SourcePolicy.TARGETS]
     audits = [assertion for assertion in broken.assertions if assertion.kind is AssertionKind.AUDIT]
     loads = [_without_demands(load) for load in broken.load if load.parameters.audit is not None]
     # A pod that replaces another may start on any node.
-    places = () if pod_rules and caller is None else tuple(tested_nodes)
+    places = () if pod_rules and other is None else tuple(tested_nodes)
     recovery_seconds = broken.recovery_timeout_seconds
     return ResolvedOrchestration(
         name=sanitize_name((_NAME_PREFIX + service)[: limits.MAX_NAME_LENGTH]),
@@ -97,7 +103,8 @@ def restart_experiment(
         steady_state=tuple(_after_restart(probe, places) for probe in probes),
         assertions=tuple(audits),
         load=tuple(replace(load, source_nodes=_pinned(load.source_nodes, places)) for load in loads),
-        recovery_timeout_seconds=recovery_seconds if is_last else min(recovery_seconds, _RECOVERY_SECONDS),
+        recovery_timeout_seconds=recovery_seconds if has_full_time else min(recovery_seconds, _RECOVERY_SECONDS),
+        min_confirmation_seconds=min(_PAUSES_OF_CURE * harm_pause_seconds, _MAX_CONFIRMATION_SECONDS),
         require_approval=broken.require_approval or own.require_approval or source.require_approval,
         environment=broken.environment,
         impersonation=broken.impersonation,

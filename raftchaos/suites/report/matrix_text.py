@@ -236,7 +236,9 @@ def _describe_blame(cell: MatrixCell) -> str | None:
             return f"{service} is well after a restart, which has not brought back the missing traffic."
         case RestartEffect.STILL_HARMED:
             return f"A restart of {service} has not helped."
-        case _ if cell.blamed_caller is not None:
+        case _ if cell.blames_dependency:
+            return f"The evidence points to {service}, which fails the calls of {cell.position.service}."
+        case _ if cell.blamed_instead is not None:
             return f"The evidence points to {service}, which depends on {cell.position.service}."
         case _:
             return None

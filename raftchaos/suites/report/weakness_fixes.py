@@ -98,7 +98,7 @@ def fix_for(group: CellGroup) -> Fix:
     cell = group.cells[0]
     dependency = cell.position.dependency
     template = None
-    if cell.blamed_caller is None and dependency is not None:
+    if cell.blamed_instead is None and dependency is not None:
         program = _program_of(group.service)
         template = _PROGRAM_FIXES.get((program, group.cause)) or _PROTOCOL_FIXES.get((cell.protocol, group.cause))
     text = template.format(dependency=dependency) if template else _general_fix(group)
@@ -111,7 +111,9 @@ def _program_of(service: str) -> str | None:
 
 
 def _general_fix(group: CellGroup) -> str:
-    own_cells = [cell for cell in group.cells if cell.blamed_caller is None]
+    if group.cells[0].blames_dependency:
+        return f"The cause is not known. Look in the log of {group.service} for why it went on failing after the fault."
+    own_cells = [cell for cell in group.cells if cell.blamed_instead is None]
     # A task that has seen the cause also knows its details, such as what a silent connection carried.
     if advice := next((cell.advice for cell in own_cells if cell.advice and cell.cause is group.cause), None):
         return advice
@@ -147,7 +149,7 @@ def urgent_step(cell: MatrixCell, well_ms: int | None = None) -> str | None:
     when = "if nobody has since" if cell.is_carried_over else "now"
     if cell.restart_effect is not None:
         return f"Check {service} and its callers {when}."
-    place = f" on {format_names(cell.nodes)}" if cell.nodes and cell.blamed_caller is None else ""
+    place = f" on {format_names(cell.nodes)}" if cell.nodes and cell.blamed_instead is None else ""
     return f"Restart {service}{place} {when}."
 
 

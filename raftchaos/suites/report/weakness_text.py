@@ -233,7 +233,9 @@ def describe_evidence(cell: MatrixCell) -> str:
     assert cell.harm is not None
     evidence = cell.explanation or _HARM_EVIDENCE[cell.harm]
     sentence = f"{evidence}." if evidence.startswith(cell.blamed_service) else as_sentence(evidence)
-    if cell.blamed_caller is None:
+    if cell.blamed_instead is None:
         return sentence
-    blame = f"The broken service was {cell.blamed_caller}, which depends on {cell.position.service}."
+    tested = cell.position.service
+    relation = f"on which {tested} depends" if cell.blames_dependency else f"which depends on {tested}"
+    blame = f"The broken service was {cell.blamed_instead}, {relation}."
     return f"{sentence} {on_one_line(blame)}"

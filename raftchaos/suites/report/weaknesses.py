@@ -75,7 +75,7 @@ def group_failures(cells: Sequence[MatrixCell]) -> list[CellGroup]:
     causes: dict[object, WeaknessCause] = {}
     for cell in sorted((cell for cell in cells if cell.harm is not None), key=rank):
         cause = _cause_of(cell, cells_by_link[cell.position.service, cell.position.dependency])
-        is_about_link = cause not in _CAUSES_IN_THE_SERVICE and cell.blamed_caller is None
+        is_about_link = cause not in _CAUSES_IN_THE_SERVICE and cell.blamed_instead is None
         dependency = cell.position.dependency if is_about_link else None
         detail = (cell.advice or cell.harm) if cause is WeaknessCause.OTHER else None
         key = (cell.status, cell.blamed_service, dependency, cause, detail)
@@ -122,16 +122,18 @@ def _own_cause(cell: MatrixCell) -> WeaknessCause:
 
 def _cause_of_lasting_harm(cell: MatrixCell, link: Sequence[MatrixCell]) -> WeaknessCause:
     fault = cell.position.fault
+    if cell.blames_dependency:
+        return WeaknessCause.OTHER  # The known causes are those of clients.
     if cell.cause is WeaknessCause.OTHER or cell.cause is WeaknessCause.LIVENESS_PROBE:
         return cell.cause
-    if cell.blamed_caller is None and fault is FaultKind.NEW_ADDRESS:
+    if cell.blamed_instead is None and fault is FaultKind.NEW_ADDRESS:
         # A service that gets through a failover does leave its silent connections.
         failovers = [other.status for other in link if other.position.fault is FaultKind.FAILOVER]
         keeps_connections = cell.cause is WeaknessCause.SILENT_CONNECTIONS and CellStatus.PASSED not in failovers
         has_failed_failover = CellStatus.FAILED in failovers or CellStatus.ACCEPTED in failovers
         is_silent = keeps_connections or has_failed_failover
         return WeaknessCause.SILENT_CONNECTIONS if is_silent else WeaknessCause.OLD_ADDRESS
-    if cell.blamed_caller is None:
+    if cell.blamed_instead is None:
         if cell.cause is WeaknessCause.SILENT_CONNECTIONS or fault is FaultKind.FAILOVER:
             return WeaknessCause.SILENT_CONNECTIONS
         if cell.cause is WeaknessCause.BROKEN_CONNECTIONS:

@@ -6,7 +6,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from raftchaos.cluster.state.cluster_state import ClusterState
-from raftchaos.cluster.state.damage import short_name
+from raftchaos.cluster.state.damage import Damage, short_name
 from raftchaos.cluster.state.suite_runs import (
     MAX_RESTARTS_OF_ATTEMPT,
     MAX_RESULT_BYTES,
@@ -19,18 +19,18 @@ from raftchaos.common.errors import InvalidDocument
 from raftchaos.common.records.record import pack
 from raftchaos.common.schema.reason import BaseReason, code_of
 from raftchaos.common.verdict import EXIT_CODES, Verdict
-from raftchaos.experiments.cells import CellFinding, CellJudgment
+from raftchaos.experiments.cells import CellFinding, CellJudgment, RestartEffect
 from raftchaos.experiments.reasons import execution, observations, redirect, steady_state
 from raftchaos.experiments.reasons.service import ServiceCause, Suspect
 from raftchaos.experiments.statuses import TaskStatus, exit_code
 from raftchaos.measurements.probe_failures import ChangedForm
-from raftchaos.suites.judging.judged_cell import cell_of_entry, decode_cell, without_grounds
+from raftchaos.suites.judging.judged_cell import decode_cell, without_grounds
 from raftchaos.suites.planning.suite_cells import resolve_cell
 from raftchaos.suites.runs import ladder
 from raftchaos.suites.runs.check_trial import parts_of
 from raftchaos.suites.runs.entries import cells_of_suite
 from raftchaos.suites.runs.order import CallGraph, may_restart
-from raftchaos.suites.runs.restarts import marks_in
+from raftchaos.suites.runs.restarts import cells_with_faults, has_injected, marks_in, restarted_since
 
 _TEMPORARY_REASONS: Final[tuple[type[BaseReason], ...]] = (
     # Something else has happened at the same time, which may be the run's own previous task.
@@ -58,7 +58,6 @@ _TEMPORARY_REASONS: Final[tuple[type[BaseReason], ...]] = (
     steady_state.TargetLost,
 )
 """The reasons that say nothing about the service or its experiment, so the next attempt may differ."""
-_TEMPORARY_FINDINGS: Final = (CellFinding.UNHEALTHY_BEFORE, CellFinding.SLOW_BEFORE)
 _FINAL_STATUSES: Final = (TaskStatus.CANCELLED, TaskStatus.HALTED, TaskStatus.REVERT_FAILED)
 """A user has ended such a task, or its fault may still be active."""
 
@@ -103,37 +102,66 @@ def _is_temporary(summary: FinishedTask, cell: CellJudgment) -> bool:
     if summary.evaluation.service_suspect is Suspect.OLD_CONNECTIONS_UNUSED:
         return True  # Which connection a pool prefers is a matter of chance.
     codes = {value for key, value in _facts(summary) if key in ("code", "originalCode")}
-    return cell.finding in _TEMPORARY_FINDINGS or not codes.isdisjoint(map(code_of, _TEMPORARY_REASONS))
+    return not has_injected(cell) or not codes.isdisjoint(map(code_of, _TEMPORARY_REASONS))
 
 
 def _restart_order(
     state: ClusterState, run: SuiteRun, entry: SuiteEntry, summary: FinishedTask, cell: CellJudgment
 ) -> tuple[str, ...]:
     """Return the services to restart after a cell. Whether the suite allows each is decided when its turn comes."""
-    assert run.suite is not None
-    suite_cell = cells_of_suite(state, run.suite).get(entry.experiment)
-    if suite_cell is None or summary.status is TaskStatus.REVERT_FAILED:
+    if summary.status is TaskStatus.REVERT_FAILED:
         return ()
     marks = marks_in(state, entry.environment)
     damage = [stored.damage for stored in marks if stored.since_ms == summary.ended_ms]
+    tried = {stored.damage.service for stored in marks if stored.was_restarted}
     if cell.finding is CellFinding.UNHEALTHY_BEFORE:
         order = [cell.blamed_service] if _has_experiment_broken_it(run, summary, cell) else []
+        for latest in cells_with_faults(run)[-1:]:
+            tried |= set(map(short_name, restarted_since(state, run, latest.judgment.task)))
+            if _may_be_relapse(state, run, summary, latest.judgment):
+                order = _ladder_of(state, run, latest.judgment, damage)
     elif cell.is_service_broken or damage:
-        try:
-            order = ladder.by_blame(ladder.way_to_users(resolve_cell(run.suite, suite_cell)), damage)
-        except InvalidDocument:  # The suite was replaced during the task, and no restart could be derived from it.
-            return ()
+        order = _ladder_of(state, run, cell, damage)
     else:
         return ()
     if not cell.is_service_broken:
         suspects = {instance.service for instance in damage}
         is_down = cell.finding is CellFinding.DEPENDENCY_STAYED_DOWN  # That explains any missing work.
         order = [service for service in order if short_name(service) in suspects and not is_down]
-    likeliest = next((service for service in order if service in (cell.position.service, *entry.watched_callers)), None)
-    if likeliest and short_name(likeliest) in ladder.with_own_damage(damage) and not may_restart(run, entry, likeliest):
-        order = [likeliest]  # The others are probably healthy.
-    tried = {stored.damage.service for stored in marks if stored.was_restarted}
+    watched = (cell.position.service, cell.blamed_service, *entry.watched_callers)
+    likeliest = next((service for service in order if service in watched), None)
+    if likeliest and not may_restart(run, entry, likeliest):
+        has_evidence = cell.blames_dependency or short_name(likeliest) in ladder.with_own_damage(damage)
+        if has_evidence:
+            order = [likeliest]  # The others are probably healthy.
     return tuple(service for service in order if short_name(service) not in tried)
+
+
+def _ladder_of(state: ClusterState, run: SuiteRun, cell: CellJudgment, damage: list[Damage]) -> list[str]:
+    """Return the ladder of a cell. It is empty if the suite has been replaced by one that gives no restart for it."""
+    assert run.suite is not None
+    suite_cell = cells_of_suite(state, run.suite).get(cell.experiment)
+    if suite_cell is None:
+        return []
+    try:
+        way = ladder.way_to_users(resolve_cell(run.suite, suite_cell))
+    except InvalidDocument:
+        return []
+    return ladder.with_dependency(ladder.by_blame(way, damage), cell)
+
+
+def _may_be_relapse(state: ClusterState, run: SuiteRun, summary: FinishedTask, latest: CellJudgment) -> bool:
+    """Return whether an unhealthy baseline may show the harm of the latest fault, whose ladder then goes on."""
+    if _has_changed_form(summary) or any(entry.broken_service for entry in run.entries):
+        return False
+    if latest.finding is CellFinding.INCONCLUSIVE and latest.task is not None and latest.task in state.finished_tasks:
+        return decode_summary(state.finished_tasks[latest.task]).evaluation.time_to_recovery_ms is None
+    return latest.restart_effect is RestartEffect.CURED
+
+
+def _has_changed_form(summary: FinishedTask) -> bool:
+    """Return whether responses differ that were as usual after the last fault. A deployment is the likelier cause."""
+    return any(isinstance(part, ChangedForm) for part in parts_of(summary.explanation.reasons))
 
 
 def _has_experiment_broken_it(run: SuiteRun, summary: FinishedTask, cell: CellJudgment) -> bool:
@@ -144,19 +172,14 @@ def _has_experiment_broken_it(run: SuiteRun, summary: FinishedTask, cell: CellJu
     assert run.suite is not None
     if ("cause", ServiceCause.STILL_BROKEN) in _facts(summary):
         return True
-    if any(isinstance(part, ChangedForm) for part in parts_of(summary.explanation.reasons)):
-        return False  # The responses were as usual after the last fault, so a deployment is the likelier cause.
+    if _has_changed_form(summary):
+        return False
     others = (entry for entry in run.entries if entry.experiment != cell.experiment)
     if run.suite.plan.checks and any(entry.broken_service for entry in others):
         return False  # All cells share the checks, so the service that is known to be broken explains them.
     calls = CallGraph(run.entries)
-    injected = (entry.cell for entry in run.entries if entry.cell and entry.attempts and _has_injected(entry))
-    return any(cell.blamed_service in calls.affected_by(earlier.service) for earlier in injected)
-
-
-def _has_injected(entry: SuiteEntry) -> bool:
-    cell = cell_of_entry(entry)
-    return cell is not None and cell.judgment.finding not in _TEMPORARY_FINDINGS
+    tested = (earlier.judgment.position.service for earlier in cells_with_faults(run))
+    return any(cell.blamed_service in calls.affected_by(service) for service in tested)
 
 
 def _facts(summary: FinishedTask) -> Iterator[tuple[str, str]]:

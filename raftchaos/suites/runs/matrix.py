@@ -74,7 +74,7 @@ def _names_foreign_caller(cell: MatrixCell, plan: SuitePlan | None) -> bool:
     """Return whether a user with more rights has got a result from a caller that the suite may not watch."""
     if plan is None or plan.watched_namespaces is None:
         return False
-    callers = filter(None, (cell.blamed_caller, cell.counted_at))
+    callers = filter(None, (cell.blamed_instead, cell.counted_at))
     return any(caller.partition("/")[0] not in plan.watched_namespaces for caller in callers)
 
 

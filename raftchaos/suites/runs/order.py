@@ -167,7 +167,7 @@ def _next_restart(run: SuiteRun, entry: SuiteEntry, gone: Collection[str]) -> st
 
 
 def may_restart(run: SuiteRun, entry: SuiteEntry, service: str) -> bool:
-    """Return whether a run may restart a service after an entry. A caller must itself be tested, with the consent."""
+    """Return whether a run may restart a service after an entry. Any but its own must be tested, with the consent."""
     if entry.cell is None or entry.is_excluded:
         return False
     if service == entry.cell.service:

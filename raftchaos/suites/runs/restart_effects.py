@@ -106,7 +106,7 @@ def _amended_judgment(judgment: CellJudgment, service: str, effect: RestartEffec
             amended, verdict=Verdict.FAILED, outcome=CellOutcome.NOT_RECOVERED, finding=CellFinding.STAYED_BROKEN
         )
     if can_blame and effect.are_users_well:
-        return replace(amended, blamed_caller=None if service == judgment.position.service else service)
+        return replace(amended, blamed_instead=None if service == judgment.position.service else service)
     # That the service which the cell blames has been restarted stays true, whatever the restarts of others show.
     return amended if service == judgment.blamed_service else judgment
 

@@ -67,7 +67,8 @@ def confirmation_seconds(task: Task) -> float:
     """Return for how long the service of a task is still observed after it has recovered."""
     probes = task.orchestration.steady_state
     has_only_service_probes = bool(probes) and all(probe.watches_service for probe in probes)
-    return _SERVICE_CONFIRMATION_SECONDS if has_only_service_probes else CONFIRMATION_SECONDS
+    usual_seconds = _SERVICE_CONFIRMATION_SECONDS if has_only_service_probes else CONFIRMATION_SECONDS
+    return max(usual_seconds, task.orchestration.min_confirmation_seconds)
 
 
 def evaluate_recovery(

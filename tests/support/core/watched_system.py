@@ -13,13 +13,13 @@ from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.node.observation.report_collector import FanoutResult, merge_report
 from raftchaos.probes.results.service_activity import ServiceActivity
 from raftchaos.probes.spec.resolved import ProbePhase, ResolvedProbe, SourcePolicy
-from raftchaos.suites.judging.blame import with_broken_caller
+from raftchaos.suites.judging.blame import with_marked_service
 from raftchaos.suites.judging.judge import judge_cell
 from raftchaos.suites.judging.judged_cell import JudgedCell
 from raftchaos.suites.runs.restarts import restart_after
 from raftchaos.verdicts.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.verdicts.evaluation.samples import ProbeSample, ProbeSource, TaskSample
-from raftchaos.verdicts.task_records.task_history import TaskRecord, TaskWithRuns
+from raftchaos.verdicts.task_records.task_history import TaskWithRuns, build_record
 from tests.support.core.state_machine_driver import CAPABILITIES, PROBE_FAILED, PROBE_PASSED, STATUS_503, probe
 from tests.support.core.suite_cluster import SuiteCluster, cell_experiment
 
@@ -36,6 +36,8 @@ class Service:
     """What it does from the next fault on, if that changes anything."""
     after_restart: ServiceActivity | None = None
     started_ms: int = 0
+    cured_by: str | None = None
+    """The service whose restart brings `after_restart`, if that is another."""
 
 
 def watching(name: str, *callers: str, has_check: bool = False, **changes: Any) -> ResolvedOrchestration:
@@ -86,8 +88,9 @@ class WatchedSystem(SuiteCluster):
 
     def _apply(self, experiment: ResolvedOrchestration) -> None:
         for name, service in self.system.items():
-            if name in experiment.services:
+            if (service.cured_by or name) in experiment.services:
                 service.activity = service.after_restart or service.activity
+            if name in experiment.services:
                 service.started_ms = self.now_ms + 1
             elif experiment.cell is not None:
                 service.activity = service.after_fault or service.activity
@@ -106,9 +109,9 @@ class WatchedSystem(SuiteCluster):
         return ProbeSample(self.now_ms, ((0, 0),), service_activity=activity)
 
     async def _judge(self, position: CellPosition, summary: FinishedTask) -> JudgedCell:
-        record = TaskRecord("n1", "", (), (), self._records[summary.id])
+        record = build_record("n1", "", self._records[summary.id], summary.ended_ms, self._samples, {})
         report = merge_report("n1", record, FanoutResult({}, {}), summary, self.now_ms)
-        return with_broken_caller(judge_cell(position, summary, report), report, self.state)
+        return with_marked_service(judge_cell(position, summary, report), report, self.state)
 
     async def _resolve(self, experiment: ResolvedOrchestration) -> ResolvedOrchestration:
         if errors := self.lookup_errors[experiment.name]:

@@ -92,7 +92,7 @@ _BUILD_CELLS = (
     recovered("nginx-builder-slow", late=51),
     recovered("nginx-builder-short-outage", 40),
     recovered("nginx-builder-failover", 3),
-    broken(CALLER_STOPS, blamed_caller="builder", **_CURED),
+    broken(CALLER_STOPS, blamed_instead="builder", **_CURED),
     recovered("pool-postgres-slow", 17),
     broken(FAILOVER, CellFinding.STUCK_UNDER_FAULT, cause=WeaknessCause.SILENT_CONNECTIONS, protocol="postgresql"),
     broken(

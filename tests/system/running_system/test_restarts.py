@@ -95,7 +95,7 @@ def test_a_caller_that_stays_broken_is_blamed_and_restarted(host: Host) -> None:
     cell = failed_cell(host, {"pool": "store", "shop": "pool"}, skip)
 
     assert cell["position"] == {"service": "pool", "dependency": "store", "fault": "short-outage"}
-    assert (cell["outcome"], cell["blamedCaller"], cell["restartEffect"]) == ("didNotRecover", "shop", "cured")
+    assert (cell["outcome"], cell["blamedInstead"], cell["restartEffect"]) == ("didNotRecover", "shop", "cured")
     assert "shop" in cell["advice"]
     assert (restart_count(host, "pool"), restart_count(host, "shop")) == (0, 1)
     statuses = (host.folder / "statuses").read_text().split()

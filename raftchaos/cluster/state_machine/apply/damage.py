@@ -157,7 +157,8 @@ def note_health(transaction: Transaction, task: Task, health: ServiceHealth) -> 
         if known is not None and (known.since_ms or 0) <= task.started_ms:
             table.drop(known.service_key)
     # A restart that has not helped says nothing against its service, if an earlier task has already named one.
-    watched = {short_name(probe.watched_service) for probe in task.orchestration.steady_state if probe.watched_service}
+    links = ((probe.watched_service, probe.watched_dependency) for probe in task.orchestration.steady_state)
+    watched = {short_name(service) for link in links for service in link if service}
     restarted = _restarted_for_damage(transaction, task)
     is_named = bool(restarted) and any((environment, service) in table for service in watched | restarted)
     for service in () if is_named else health.broken:

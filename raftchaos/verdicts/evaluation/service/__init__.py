@@ -9,6 +9,7 @@
 - `suspicions` clears a service whose clients account for missing traffic.
 - `unread_clients` says when clients that cannot be read allow a pass, and `checks` what the other probes add.
 - `suspects` names the likeliest reason for a failure, which decides the advice.
+- `dependency_failure` tells whether the harm that lasts comes from the other end of the link.
 - `pod_causes` adds what Kubernetes has recorded, such as a kill by the liveness probe.
 - `tallies` gives the requests of each second, as the judge counts them, to the timeline of a report.
 - `series` collects the records of a task, and `findings` passes their judgments to the evaluator.

@@ -87,6 +87,8 @@ class RestartSeries(ServiceSeries):
     """The series of a `service` probe that applies only after the faults."""
 
     _now_ms = 0
+    _last_harm_ms = 0
+    """The latest time by which a harm is known to have occurred. The confirmation of a cure begins there."""
 
     def remember(self, state: ExecutionState, task: Task) -> None:
         self.earlier_damage = state.damage  # A leader that was elected after the restart needs it too.
@@ -98,9 +100,10 @@ class RestartSeries(ServiceSeries):
         """Return whether the harm is gone. That is undecided for as long as missing work may still return."""
         objections = [judgment.objection for judgment in self.judgments() if judgment.objection]
         if not objections:
-            return ExpectationStatus(True)
+            return ExpectationStatus(True, healthy_since_ms=self._last_harm_ms)
         objection = worst_finding(objections)
         if objection.is_failure:
+            self._last_harm_ms = now_ms - _RECENT_MS
             return ExpectationStatus(False, objection, last_unhealthy_ms=now_ms, breach_interval=(self._up_ms, now_ms))
         return ExpectationStatus(None, objection, needs_more_samples=True)
 

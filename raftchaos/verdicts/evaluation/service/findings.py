@@ -71,6 +71,7 @@ def with_service_finding(
         service_requests=_count_requests(task, own_series),
         service_wait_ms=_longest_wait_ms(task, own_series),
         connects_for_each_call=judgments[own_finding].connects_for_each_call,
+        is_dependency_failing=own_series.is_dependency_failing(),
     )
     stored = task.evaluation.service_finding
     if stored is not None and stored.is_failure and not finding.is_failure:

@@ -43,6 +43,7 @@ from raftchaos.verdicts.evaluation.probe_series import ProbeSeries
 from raftchaos.verdicts.evaluation.recovery import until_recovered_limit_ms
 from raftchaos.verdicts.evaluation.samples import ProbeSample
 from raftchaos.verdicts.evaluation.service import marks, pod_causes
+from raftchaos.verdicts.evaluation.service.dependency_failure import is_dependency_failing
 from raftchaos.verdicts.evaluation.service.judge import BaselineMemo, Judgment, judge_service
 from raftchaos.verdicts.evaluation.service.records import (
     Body,
@@ -273,6 +274,15 @@ class ServiceSeries(ProbeSeries):
     def instance_count(self) -> int:
         """The number of instances that have records."""
         return len(self._instances)
+
+    def is_dependency_failing(self) -> bool:
+        """Return whether the dependency goes on failing the calls of any instance, now that all faults have ended."""
+        runs = [run for run in self._runs if run.active_ms]
+        if not runs or self._task is None or not self._task.recovering_since_ms:
+            return False
+        began_ms = min(map(_began_ms, runs))
+        ended_ms = max(run.ended_ms for run in runs)
+        return any(is_dependency_failing(each.seconds, began_ms, ended_ms) for each in self._instances.values())
 
     def damage(self) -> list[Damage]:
         """Return what each instance still lacks, once its time to recover is over."""

@@ -373,5 +373,6 @@ def test_only_a_new_entry_reserves_space_for_the_longest_wait() -> None:
         context = EntryContext(9, START_MS, 1, is_before_0_6=is_before_0_6)
         return apply(state, SubmitTask("t", watching), context).state.tasks["t"].reserved_bytes
 
-    wait_bytes = len(pack(Evaluation(service_wait_ms=MAX_INT64, connects_for_each_call=True))) - len(pack({}))
+    habits = Evaluation(service_wait_ms=MAX_INT64, connects_for_each_call=True, is_dependency_failing=True)
+    wait_bytes = len(pack(habits)) - len(pack({}))
     assert reserved_bytes(is_before_0_6=False) - reserved_bytes(is_before_0_6=True) == wait_bytes

@@ -92,7 +92,7 @@ def test_the_compact_form_loses_only_the_grounds() -> None:
         counted_at="front",
         has_unchecked_work=True,
         outage_seconds=65.0,
-        blamed_caller="front",
+        blamed_instead="front",
         restart_effect=RestartEffect.CURED,
         aftermath=Aftermath(
             fault_seconds=3, seconds=90, requests=RequestCounts(9, 2, 1), accepted_jobs=8, finished_jobs=1

@@ -48,11 +48,11 @@ def test_the_restart_has_no_baseline_and_waits_for_the_pages() -> None:
 def test_a_caller_is_restarted_wherever_it_runs_while_the_probes_stay_with_the_tested_service() -> None:
     broken = experiment(steadyState=[WATCH, {**PAGE, "from": "targets"}], recoveryTimeoutSeconds=90)
     caller = replace(experiment("front"), targets=TargetRule(count=1), require_approval=True)
-    restart = restart_experiment(broken, caller=caller, tested_nodes=["b"], is_last=False)
+    restart = restart_experiment(broken, other=caller, tested_nodes=["b"], has_full_time=False)
     assert (restart.name, restart.services, restart.targets) == ("restart-front", ["front"], TargetRule())
     assert {probe.source_nodes.names for probe in restart.steady_state} == {("b",)}
     assert (restart.require_approval, restart.recovery_timeout_seconds) == (True, 25)
-    assert restart_experiment(broken, caller=caller).recovery_timeout_seconds == 90
+    assert restart_experiment(broken, other=caller).recovery_timeout_seconds == 90
 
 
 def test_an_audit_only_has_to_see_jobs_finish_again() -> None:

@@ -42,7 +42,7 @@ def test_the_names_in_a_chart_and_on_the_map_stay_text() -> None:
     front, audit = JOBS_STOP.timeline.watchers
     faults = (replace(JOBS_STOP.timeline.faults[0], step=HOSTILE_TEXT),)
     timeline = replace(JOBS_STOP.timeline, watchers=(replace(front, service=HOSTILE_TEXT), audit), faults=faults)
-    cell = replace(broken(JOBS_STOP), counted_at=HOSTILE_TEXT, blamed_caller=HOSTILE_TEXT)
+    cell = replace(broken(JOBS_STOP), counted_at=HOSTILE_TEXT, blamed_instead=HOSTILE_TEXT)
     cell = replace(cell, position=replace(cell.position, service="{0}<b>", dependency=HOSTILE_TEXT))
     page = ParsedHtml(render_suite_run(view_of([cell]), "html", [replace(JOBS_STOP, timeline=timeline)]))
     assert [name for name, _ in page.tags].count("script") == 1

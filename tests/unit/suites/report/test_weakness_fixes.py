@@ -26,7 +26,7 @@ BROKEN = failed("a-b-down", 1, outcome=CellOutcome.NOT_RECOVERED, finding=CellFi
         (failed("api-db-failover", 1, protocol="mysql", **STUCK), None),
         (failed("api-prices-failover", 1, protocol="grpc", **STUCK), "grpc.keepalive_time_ms"),
         (failed("api-prices-down", 1, protocol="grpc", observed_harm=Harm.HUNG), "deadline"),
-        (failed("pgbouncer-db-failover", 1, protocol="postgresql", blamed_caller="api", **STUCK), None),
+        (failed("pgbouncer-db-failover", 1, protocol="postgresql", blamed_instead="api", **STUCK), None),
     ],
 )
 def test_a_fix_names_only_the_setting_for_what_was_seen(cell: MatrixCell, setting: str | None) -> None:

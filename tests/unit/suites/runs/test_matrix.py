@@ -10,7 +10,7 @@ from raftchaos.suites.runs.standing import standing_counts
 from tests.support.core.suite_cluster import FAILS, SuiteCluster, planned_suite, save, system_of
 
 
-@pytest.mark.parametrize("field", ["blamed_caller", "counted_at"])
+@pytest.mark.parametrize("field", ["blamed_instead", "counted_at"])
 @pytest.mark.parametrize(("caller", "shown_count"), [("shop/front", 1), ("bank/api", 0), ("nginx", 0)])
 def test_a_result_from_a_caller_that_the_suite_may_not_watch_is_not_shown(
     monkeypatch: pytest.MonkeyPatch, field: str, caller: str, shown_count: int

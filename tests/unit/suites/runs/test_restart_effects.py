@@ -127,7 +127,7 @@ def test_a_restart_that_brings_back_no_work_dismisses_none_if_another_service_wa
     assert cluster.state.dismissals
     view = cluster.wait()
     assert effects(view) == [("pool", RestartEffect.WORK_NOT_BACK), ("shop", RestartEffect.WORK_RETURNED)]
-    assert (view.cells[0].status, view.cells[0].blamed_caller) == (CellStatus.FAILED, "shop")
+    assert (view.cells[0].status, view.cells[0].blamed_instead) == (CellStatus.FAILED, "shop")
     assert (cluster.started.count(POOL_OUTAGE), cluster.state.dismissals) == (1, {})
 
 
@@ -153,7 +153,7 @@ def test_the_caller_that_the_evidence_points_to_is_restarted_first(shop: Service
     assert broken(cluster) == ["shop"]
     view = cluster.wait()
     assert effects(view) == [("shop", RestartEffect.CURED)]
-    assert (view.cells[0].blamed_caller, view.counts.failed, view.counts.passed) == ("shop", 1, 2)
+    assert (view.cells[0].blamed_instead, view.counts.failed, view.counts.passed) == ("shop", 1, 2)
     assert "shop worked again only after a restart" in view.summary.failures[0].text
     assert (broken(cluster), cluster.state.damage) == ([], {})
 
@@ -167,7 +167,7 @@ def test_without_evidence_the_service_and_then_its_callers_are_restarted_until_t
     view = cluster.wait()
     assert effects(view) == [("pool", RestartEffect.STILL_HARMED), ("shop", RestartEffect.CURED)]
     assert cluster.started_ms[2] - cluster.started_ms[1] < 47_000  # That includes the restart itself.
-    assert (view.cells[0].blamed_caller, broken(cluster)) == ("shop", [])
+    assert (view.cells[0].blamed_instead, broken(cluster)) == ("shop", [])
     (alerting,) = alerting_cells(cluster.state)
     assert alerting.history.previous is None
 
@@ -317,7 +317,7 @@ def test_restarts_stay_safe_among_elections_halts_and_stops(seed: int) -> None:
     assert view.exit_code != 0
     if cluster.system["shop"].activity is IDLE:
         assert "shop" in {stored.damage.service for stored in cluster.state.damage.values()}
-    assert view.cells[0].blamed_caller in (None, "shop") or cluster.system["front"].started_ms
+    assert view.cells[0].blamed_instead in (None, "shop") or cluster.system["front"].started_ms
     follower = ReplicatedState()
     for entry in cluster.log:
         follower.apply(entry)
