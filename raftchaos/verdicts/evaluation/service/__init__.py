@@ -14,5 +14,6 @@
 - `tallies` gives the requests of each second, as the judge counts them, to the timeline of a report.
 - `series` collects the records of a task, and `findings` passes their judgments to the evaluator.
 - `replaced_pods` takes the place of `series` in an eviction or a rollout, which `lost_requests` judges.
+- `check_reach` tells which checks arrive at the service, and so can support such a pass.
 - `marks` relates them to what earlier tasks have left broken, and `after_restart` asks if a restart has cured that.
 """

@@ -1,12 +1,20 @@
 """The evidence that a task's other probes and its audits add to the judgment of its services."""
 
 from collections.abc import Iterable
+from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from raftchaos.probes.catalog.base import EvidenceSource
 from raftchaos.probes.spec.resolved import ResolvedProbe
 from raftchaos.verdicts.evaluation.probe_series import ProbeSeries
 from raftchaos.verdicts.evaluation.service.records import CheckEvidence
+
+
+class CheckedAddress(NamedTuple):
+    """The host and the port that a check calls."""
+
+    host: str | None
+    port: int
 
 
 def gather_check_evidence(all_series: Iterable[ProbeSeries], last_job_done_ms: int | None) -> CheckEvidence:
@@ -28,5 +36,10 @@ def gather_check_evidence(all_series: Iterable[ProbeSeries], last_job_done_ms: i
 def _port_of_kept_connection(probe: ResolvedProbe) -> int | None:
     if not (probe.sends_requests and probe.parameters.get("keepAlive")):
         return None
+    return address_of(probe).port
+
+
+def address_of(probe: ResolvedProbe) -> CheckedAddress:
+    """Return the server to which a probe sends its requests."""
     url = urlsplit(probe.parameters.get("url") or f"//{probe.parameters.get('address', '')}")
-    return url.port or (443 if url.scheme == "https" else 80)
+    return CheckedAddress(url.hostname, url.port or (443 if url.scheme == "https" else 80))

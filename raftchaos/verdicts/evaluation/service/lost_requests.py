@@ -4,7 +4,8 @@ An eviction or a rollout is routine, so no outage is tolerated: one failed reque
 failed before too. A pod that is ending cannot tell of the clients who no longer reach it, so the *witnesses* are mostly
 outside of it:
 
-- Each check, and the requests of each watched caller, count in any case.
+- Each check, and the requests of each watched caller, count in any case. A check supports a pass only if it `reaches`
+  the service.
 - The calls of a direct caller count unless they are made for requests that can be read. Those show what the users got
   after any retry or fallback.
 - The requests that the old pods cut off count unless such a caller may have repeated them. They never support a pass.
@@ -19,6 +20,7 @@ from raftchaos.experiments.reasons.service import ServiceCause
 from raftchaos.probes.results.service_activity import RouteActivity
 from raftchaos.verdicts.evaluation.sequential_test import binomial_tail_bound
 from raftchaos.verdicts.evaluation.service.answers import is_health_check
+from raftchaos.verdicts.evaluation.service.check_reach import Check, CheckSeries, reaches
 from raftchaos.verdicts.evaluation.service.records import SECOND_MS, Evidence, Second, between, is_observed
 
 _MIN_REQUESTS: Final = 5
@@ -30,13 +32,6 @@ _OPEN_ENDED_MS: Final = 5000
 """A request that usually lasts this long is a stream or a long poll, which cannot outlast its pod."""
 _GIVEN_UP_MS: Final = 2000
 """A client that leaves sooner than this has lost interest, rather than waited in vain."""
-
-
-class Check(NamedTuple):
-    """One request of a probe."""
-
-    at_ms: int
-    has_failed: bool
 
 
 class WatchedCaller(NamedTuple):
@@ -55,7 +50,7 @@ class Observations(NamedTuple):
     own_seconds: Sequence[Second]
     """The records of the service's own pods, in order."""
     callers: Sequence[WatchedCaller]
-    checks: Sequence[tuple[str, Sequence[Check]]]
+    checks: Sequence[CheckSeries]
     last_job_done_ms: int = 0
 
 
@@ -103,7 +98,7 @@ def judge_replacement(seen: Observations, start_ms: int, end_ms: int, until_ms: 
     def hear(kind: _Kind, name: str, counts: Iterable[_Count]) -> _Testimony:
         return _hear(kind, name, counts, start_ms, until_ms)
 
-    checks = [hear(_Kind.CHECKS, name, _check_counts(results)) for name, results in seen.checks]
+    checks = [hear(_Kind.CHECKS, probe.name, _check_counts(results)) for probe, results in seen.checks]
     direct_callers = [caller for caller in seen.callers if caller.is_direct]
     calls = {caller.name: hear(_Kind.CALLS, caller.name, _call_counts(caller.seconds)) for caller in direct_callers}
     readable = {caller.name for caller in direct_callers if _calls_for_requests(between(caller.seconds, 0, start_ms))}
@@ -127,7 +122,10 @@ def judge_replacement(seen: Observations, start_ms: int, end_ms: int, until_ms: 
         return Evidence(ServiceCause.NOT_OBSERVED)
     own_requests = _request_counts(between(seen.own_seconds, 0, start_ms), start_ms)
     has_clients = any(count.total for count in own_requests)
-    reaching = [*calls.values(), *(checks if has_clients else ())]
+    reaching = list(calls.values())
+    for check, testimony in zip(seen.checks, checks, strict=True):
+        if has_clients and reaches(check, seen.checks, seen.own_seconds, start_ms):
+            reaching.append(testimony)
     busiest = max(reaching, key=lambda testimony: testimony.answered, default=None)
     if busiest is not None and busiest.answered >= _MIN_REQUESTS:
         return Evidence(ServiceCause.NO_REQUEST_LOST, busiest.name, total=busiest.total)

@@ -26,8 +26,9 @@ from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.probes.spec.resolved import ResolvedProbe, SourcePolicy
 from raftchaos.proxy.results.effects import AFFECTED_COUNTER, WorkloadTrait
 from raftchaos.verdicts.evaluation.samples import ProbeSample, is_slow
+from raftchaos.verdicts.evaluation.service.check_reach import Check, CheckSeries
 from raftchaos.verdicts.evaluation.service.judge import Judgment
-from raftchaos.verdicts.evaluation.service.lost_requests import Check, Observations, WatchedCaller, judge_replacement
+from raftchaos.verdicts.evaluation.service.lost_requests import Observations, WatchedCaller, judge_replacement
 from raftchaos.verdicts.evaluation.service.records import SECOND_MS, Evidence, Second
 from raftchaos.verdicts.evaluation.service.series import ServiceSeries
 from raftchaos.verdicts.evaluation.windows import FaultWindow
@@ -89,7 +90,7 @@ class ReplacementSeries(ServiceSeries):
             if total:
                 # A failure belongs to the time at which it shows, which may be under the fault.
                 at_ms = sample.at_ms + sample.duration_ms if has_failed else sample.at_ms
-                self._check_results[name].append(Check(at_ms, has_failed))
+                self._check_results[name].append(Check(at_ms, has_failed, sample.body_size))
 
     def update(self, now_ms: int, windows: Sequence[FaultWindow], until_ms: int) -> None:
         super().update(now_ms, windows, until_ms)
@@ -148,7 +149,7 @@ class ReplacementSeries(ServiceSeries):
             elif probe.watch_role == "caller":
                 callers.append(WatchedCaller(probe.watched_service or "", probe.watched_dependency == service, seconds))
         own_seconds.sort(key=attrgetter("end_ms"))
-        checks = list(self._check_results.items())
+        checks = [CheckSeries(self._probes[name], results) for name, results in self._check_results.items()]
         return Observations(service, own_seconds, callers, checks, self.checks.last_job_done_ms)
 
     def _finding(self, evidence: Evidence) -> ServiceFinding:
