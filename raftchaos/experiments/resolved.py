@@ -215,7 +215,17 @@ class ResolvedOrchestration(Record, frozen=True, omit_defaults=True, dict=True):
         if any(step.has_packet_fault for step in steps) and not self.missing_secrets:
             traffic = find_verdict_traffic(self.steady_state, self.load)
             steps = tuple(step.with_verdict_traffic(traffic) if step.has_packet_fault else step for step in steps)
+        if self.limits.max_pods is not None:
+            steps = tuple(self._with_pod_limit(step, self.limits.max_pods) for step in steps)
         return steps
+
+    def _with_pod_limit(self, step: ResolvedStep, max_pods: int) -> ResolvedStep:
+        """Return a step that knows how many pods it may take down, if it has more replaced than it selects."""
+        if not step.replaced_services:
+            return step
+        concurrent_steps = (*(self.steps if self.steps_in_parallel else ()), *self.redirects)
+        other_pods = {pod.uid for each in concurrent_steps for pod in each.pods} - {pod.uid for pod in step.pods}
+        return step.with_max_pods(max(max_pods - len(other_pods), 0))
 
     @cached_property
     def redirects(self) -> tuple[ResolvedStep, ...]:

@@ -69,6 +69,8 @@ class NodeContext:
     """The environment of the task, or "" if it names none."""
     restarted_services: frozenset[str] = frozenset()
     """The services that the step restarts. Its other faults must also hold for their new processes."""
+    max_pods: int | None = None
+    """How many pods of a workload may be down at once while they are replaced, or None for no limit."""
     is_poll: bool = False
     """Whether the caller repeats the lookup until it succeeds, so that the last readings of other nodes will do."""
 

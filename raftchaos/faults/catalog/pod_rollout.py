@@ -5,9 +5,10 @@ from raftchaos.faults.parameters.workload_parameters import ReplacementParameter
 
 
 class PodRolloutParameters(ReplacementParameters):
-    """Makes a Deployment, StatefulSet, DaemonSet or Argo Rollout replace all of its pods, whatever `maxPods` says.
+    """Makes a Deployment, StatefulSet, DaemonSet or Argo Rollout replace all of its pods.
 
-    No field that Argo CD or Flux compares is changed. A rollout that has begun cannot be halted.
+    It is refused if the strategy lets more than `maxPods` be unavailable at once. No field that Argo CD or Flux
+    compares is changed. It cannot be halted.
     """
 
     targets_controllers = True

@@ -17,6 +17,7 @@ alone, and makes the *pods* look outdated instead:
 
 import asyncio
 import json
+import math
 from collections.abc import Iterator
 from datetime import UTC, datetime
 from typing import Final, NamedTuple
@@ -80,6 +81,30 @@ def find_obstacle(workload: Workload, resource: Json) -> str | None:
     return None
 
 
+def max_unavailable(workload: Workload, spec: Json) -> int:
+    """Return how many pods a controller may stop before their successors are ready, with Kubernetes' defaults."""
+    replicas = len(workload.current_pods)
+    strategy = spec.get("strategy") or spec.get("updateStrategy") or {}
+    if strategy.get("type") == "Recreate":
+        return replicas
+    limits = strategy.get("rollingUpdate") or strategy.get("canary") or strategy.get("blueGreen") or {}
+    has_replica_sets = workload.controller in (PodController.DEPLOYMENT, PodController.ARGO_ROLLOUT)
+    match limits.get("maxUnavailable", "25%" if has_replica_sets else 1):
+        case str(percentage):
+            share = int(percentage.removesuffix("%")) * replicas / 100
+            unavailable = math.floor(share) if has_replica_sets else math.ceil(share)
+        case count:
+            unavailable = int(count)
+    match workload.controller:
+        case PodController.DEPLOYMENT:
+            can_surge = limits.get("maxSurge") not in (0, "0%")
+        case PodController.DAEMON_SET:
+            can_surge = limits.get("maxSurge", 0) not in (0, "0%")
+        case _:
+            can_surge = False
+    return min(unavailable if can_surge else max(unavailable, 1), replicas)
+
+
 def _declares_restart(metadata: Json) -> bool:
     """Return whether the manifest of an Argo Rollout has `restartAt`, whichever kind of apply has written it."""
     applied = (
@@ -118,17 +143,24 @@ class PodRollout(PodReplacement[PodRolloutParameters]):
         super().__init__(FAULT, PodRolloutParameters, host)
 
     def plan(self, server: Kubernetes, pod: Pod, workload: Workload, node: NodeContext) -> tuple[str, Replacement]:
-        """Return the workload as the target. Raises `Refused` unless all of its pods allow faults."""
+        """Return the workload as the target. Raises `Refused` unless its pods and `maxPods` allow the rollout."""
         resource = server.get(workload_path(workload))
         if obstacle := find_obstacle(workload, resource):
             raise Refused(f"{workload} cannot be rolled out, because {obstacle}", hint="try later, or skip the event")
+        unavailable = max_unavailable(workload, resource["spec"])
+        if node.max_pods is not None and unavailable > node.max_pods:
+            raise Refused(
+                f"a rollout of {workload} may take down {unavailable} of its pods at once, "
+                f"but the limit leaves room for {node.max_pods} (maxPods)",
+                hint="raise the limit, lower the workload's maxUnavailable, or skip the event",
+            )
         consent = ConsentChecker(server)
         for each in workload.current_pods:
             consent.check(each, node.protected_namespaces, "")
         traits = set(traits_of_workload(workload))
         if workload.controller is PodController.DEPLOYMENT:
             traits.discard(WorkloadTrait.ONE_REPLICA)  # By default, its successor starts first.
-            if _stops_all_pods_first(resource["spec"].get("strategy", {}), len(workload.current_pods)):
+            if unavailable >= len(workload.current_pods):
                 traits.add(WorkloadTrait.STOPS_FIRST)
         old_uids = frozenset(each["metadata"]["uid"] for each in workload.current_pods)
         return f"workload:{workload}", Replacement(workload, old_uids, frozenset(traits))
@@ -143,19 +175,6 @@ class PodRollout(PodReplacement[PodRolloutParameters]):
         first, *others = rollout_patches(replacement.before, datetime.now(UTC))
         await run_blocking(server.request, "PATCH", *first, _MERGE_PATCH)
         await asyncio.gather(*(run_blocking(server.request, "PATCH", *patch, _MERGE_PATCH) for patch in others))
-
-
-def _stops_all_pods_first(strategy: Json, replicas: int) -> bool:
-    """Return whether a Deployment's strategy lets it be without a ready pod."""
-    limits = strategy.get("rollingUpdate", {})
-    match limits.get("maxUnavailable", 0):
-        case str(percentage):
-            unavailable = int(percentage.removesuffix("%")) * replicas // 100
-        case count:
-            unavailable = count
-    if limits.get("maxSurge") in (0, "0%"):
-        unavailable = max(unavailable, 1)
-    return strategy.get("type") == "Recreate" or unavailable >= replicas
 
 
 def make(host: Host) -> PodRollout:

@@ -89,6 +89,7 @@ class TargetResolver:
             verdict_traffic=step.verdict_traffic,
             environment=step.environment,
             restarted_services=(step.restarted_services - step.restarted_in_pods) | step.also_restarted,
+            max_pods=step.max_pods,
             is_poll=is_poll,
         )
 

@@ -102,6 +102,8 @@ class ResolvedFault(Record, frozen=True, omit_defaults=True, dict=True):
     """The environment of the task. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
     until_recovered: bool = False
     """Whether the fault's step has `until: recovered`. A new field of the step would change all stored digests."""
+    max_pods: Count | None = None
+    """What `maxPods` leaves for a step that replaces pods. Only `ResolvedOrchestration.steps_for_nodes` sets this."""
 
     def __post_init__(self) -> None:
         if not is_plain(self.parameters, limits.MAX_DOCUMENT_DEPTH):
@@ -256,6 +258,15 @@ class ResolvedStep(Record, frozen=True):
     def with_environment(self, environment: str) -> ResolvedStep:
         """Return the step with the environment of its task, which the faults hold too."""
         return replace(self, faults=tuple(replace(fault, environment=environment) for fault in self.faults))
+
+    @property
+    def max_pods(self) -> int | None:
+        """How many pods of one workload may be down at once, if `with_max_pods` has added a limit."""
+        return self.faults[0].max_pods
+
+    def with_max_pods(self, max_pods: int) -> ResolvedStep:
+        """Return the step with that limit, which the faults hold too."""
+        return replace(self, faults=tuple(replace(fault, max_pods=max_pods) for fault in self.faults))
 
     @property
     def has_packet_fault(self) -> bool:

@@ -1,19 +1,23 @@
 """Tests of `pod_evict` and `pod_rollout`: what they ask of the API server, what they refuse, and when they end."""
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from raftchaos.common.errors import ApiServerFailed, Refused
+from raftchaos.common.identity.impersonation import Confinement, Impersonation
 from raftchaos.common.network.kubernetes import Json, Kubernetes
 from raftchaos.common.system.clock import SystemClock
 from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.kubernetes import pod_evict, pod_rollout, replacement
-from raftchaos.faults.spec.resolved import Pod
+from raftchaos.faults.spec.resolved import Pod, ResolvedFault
 from raftchaos.faults.spec.traffic_access import Consent, check_access
+from raftchaos.node.kubernetes.confinement import confine
 from raftchaos.proxy.control.supervisor import ProxySupervisor
 from raftchaos.proxy.results.coverage import Coverage, Miss, MissCause
+from tests.support.core.state_machine_driver import orchestration, step
 
 KEY = "run#0"
 NODE = NodeContext("n1", (), pods=(Pod("shop", "web-0", "uid-0", "web", "n1"),))
@@ -206,3 +210,40 @@ async def test_a_rollout_is_refused_before_any_change(
     with pytest.raises(Refused, match=message):
         await inject(pod_rollout.make(host))
     assert not server.writes
+
+
+@pytest.mark.parametrize(
+    ("owner", "spec", "unavailable"),
+    [
+        (DEPLOYMENT, {"strategy": {"rollingUpdate": {"maxSurge": "25%", "maxUnavailable": "25%"}}}, 2),
+        (DEPLOYMENT, {"strategy": {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": "1%"}}}, 1),
+        (DEPLOYMENT, {"strategy": {"type": "Recreate"}}, 10),
+        (STATEFUL_SET, {"updateStrategy": {"type": "RollingUpdate"}}, 1),
+        (DAEMON_SET, {"updateStrategy": {"rollingUpdate": {"maxSurge": 0, "maxUnavailable": "25%"}}}, 3),
+        (ARGO, {"strategy": {"canary": {"maxUnavailable": 4}}}, 4),
+        (ARGO, {"strategy": {"blueGreen": {"activeService": "web"}}}, 2),
+    ],
+)
+def test_max_pods_limits_how_many_pods_a_rollout_takes_down_at_once(
+    server: FakeApiServer, host: Host, owner: tuple[str, str, str], spec: Json, unavailable: int
+) -> None:
+    server.pods = [pod(number, owner) for number in range(10)]
+    server.workload["spec"] = spec
+    fault = pod_rollout.make(host)
+    parameters = fault.decode({"service": "shop/web"})
+    assert fault.resolve(parameters, NODE) == fault.resolve(parameters, replace(NODE, max_pods=unavailable))
+    with pytest.raises(Refused, match=f"take down {unavailable} of its pods at once.*maxPods"):
+        fault.resolve(parameters, replace(NODE, max_pods=unavailable - 1))
+
+
+@pytest.mark.parametrize(("in_parallel", "room"), [(False, 3), (True, 2)])
+def test_a_node_is_told_what_the_operators_limit_leaves_for_a_rollout(in_parallel: bool, room: int) -> None:
+    rollout = ResolvedFault("pod_rollout", {"service": "shop/web"}, one_shot=True)
+    experiment = orchestration(
+        "parallel",
+        step("rollout", faults=(rollout,), pods=NODE.pods),
+        step("other", pods=(Pod("shop", "db-0", "uid-db", "db", "n1"),)),
+        steps_in_parallel=in_parallel,
+        impersonation=Impersonation(confinement=Confinement(("",), max_pods=3)),
+    )
+    assert [each.max_pods for each in confine(experiment).steps_for_nodes] == [room, None]
