@@ -107,9 +107,14 @@ def command(reason: str, peers: str, output: str) -> int:
         print_note(f"note: you run peers at {', '.join(addresses)}; halt those of other clusters with --peer")
     for login in logins:
         print_note(f"note: to halt the cluster of your login too, add --peer {','.join(login.peers)}")
-    if running_peers and (folder := kubernetes_login_folder()) is not None and os.path.isdir(folder):
-        print_note(f"note: to halt the cluster of your Kubernetes context too, add --peer {KUBERNETES_PEER}")
+    if running_peers:
+        _mention_kubernetes_context()
     return max([revert_exit_code(response.reverts), *other_exit_codes])
+
+
+def _mention_kubernetes_context() -> None:
+    if (folder := kubernetes_login_folder()) is not None and os.path.isdir(folder):
+        print_note(f"note: to halt the cluster of your Kubernetes context too, add --peer {KUBERNETES_PEER}")
 
 
 def _halt_parts(response: HaltResponse) -> list[str]:
@@ -165,6 +170,8 @@ def _halt_cluster(
         if has_no_cluster:
             raise _NoCluster(error.message, hint=error.hint, details=error.details) from error
         raise
+    if absent_peer is not None and not has_local_peer:
+        _mention_kubernetes_context()
     if absent_peer is None or absent_peer.is_running:
         return response
     return _with_undo_journal(response, absent_peer)

@@ -124,6 +124,7 @@ def member_fallback() -> MemberFallback:
         find_project_peer=find_project_peer,
         on_damaged_book=lambda error: print_note(f"warning: {error.message}"),
         on_fallback=lambda peer: print_note(f"note: {peer.situation}; calling the other members that it knew"),
+        is_namespace_named=chosen_namespace() is not None,
     )
 
 

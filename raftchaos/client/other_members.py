@@ -12,8 +12,16 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from raftchaos.client.api_client import Client
-from raftchaos.client.contexts import Login, ProjectPeerFinder, credentials_for, read_contexts
+from raftchaos.client.contexts import (
+    KUBERNETES_PEER,
+    Login,
+    ProjectPeerFinder,
+    credentials_for,
+    may_try_kubernetes,
+    read_contexts,
+)
 from raftchaos.client.endpoints import Credentials
+from raftchaos.client.kubernetes.kubectl import has_kubeconfig
 from raftchaos.client.messages.cluster import ClusterStatus
 from raftchaos.cluster.state.unconfirmed import UnconfirmedFault
 from raftchaos.common.errors import HostEnvironmentError, OutcomeUnknown, RaftchaosError, Unauthenticated, Unreachable
@@ -127,6 +135,8 @@ class MemberFallback(NamedTuple):
     """Is told of each address book that cannot be read, and is therefore skipped."""
     on_fallback: Callable[[AbsentPeer], None]
     """Is told before the other members are called."""
+    is_namespace_named: bool = False
+    """Whether the command names a Kubernetes namespace, and so means the current context rather than a stopped peer."""
 
     def call_peer_or_members[T](
         self,
@@ -146,7 +156,7 @@ class MemberFallback(NamedTuple):
         is_named = is_peer_named(peers)
         if is_named and not even_if_named:
             return call_own_peer(), None
-        absent_peer = None if is_named else self._absent_machine_peer()
+        absent_peer = None if is_named else self._absent_machine_peer() or self._stopped_peer_before_kubernetes(peers)
         if absent_peer is None:
             try:
                 return call_own_peer(), None
@@ -179,6 +189,15 @@ class MemberFallback(NamedTuple):
             elif not permanent_peers and unix_socket.is_killed_machine_peer(peer.book.address):
                 return peer
         return None
+
+    def _stopped_peer_before_kubernetes(self, peers: str) -> AbsentPeer | None:
+        """Return a stopped peer with members if the call would go to the Kubernetes context, which may well respond.
+
+        Unlike that peer, a kubeconfig is no decision about raftchaos.
+        """
+        if self.is_namespace_named or not may_try_kubernetes(peers, self.find_project_peer):
+            return None
+        return next((peer for peer in self._peers_with_members() if not peer.is_running), None)
 
     def _absent_peer_of_called_cluster(self, peers: str) -> AbsentPeer | None:
         """Return a peer of this machine whose members may stand in for the addresses that did not respond.
@@ -270,7 +289,8 @@ def _call_members[T](peer: AbsentPeer, request: Callable[[Client], Coroutine[Any
     except (Unreachable, Unauthenticated) as error:
         raise Unreachable(
             f"{peer.situation}, and the other members cannot be called: {error.message}",
-            hint="start the peer again, or run this command on the machine of another member",
+            hint="start the peer again, or run this command on the machine of another member"
+            + (f". For your current Kubernetes context, add --peer {KUBERNETES_PEER}" if has_kubeconfig() else ""),
         ) from error
 
 

@@ -87,3 +87,21 @@ def test_a_command_without_a_peer_means_only_the_permanent_one(tmp_path: Path, a
     write_address_book(data_dir, book)
     assert (FALLBACK.find_stopped_peer(AUTO_PEER) is not None) == is_found
     assert FALLBACK.find_stopped_peer("127.0.0.1:1") is None
+
+
+@pytest.mark.parametrize(
+    ("peers", "is_namespace_named", "called"),
+    [(AUTO_PEER, False, [MEMBER]), (AUTO_PEER, True, ["context"]), ("kubernetes", False, ["context"])],
+)
+@pytest.mark.usefixtures("authority")
+def test_they_come_before_a_kubernetes_context_that_nothing_points_to(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, peers: str, is_namespace_named: bool, called: list[str]
+) -> None:
+    (tmp_path / "kubeconfig").touch()
+    monkeypatch.setenv("KUBECONFIG", str(tmp_path / "kubeconfig"))
+
+    async def list_addresses(client: Client) -> list[str]:
+        return list(client.peers)
+
+    fallback = FALLBACK._replace(is_namespace_named=is_namespace_named)
+    assert fallback.call_peer_or_members(peers, lambda: ["context"], list_addresses, even_if_named=True)[0] == called
