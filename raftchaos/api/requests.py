@@ -5,8 +5,9 @@ from typing import Any, Final
 import msgspec
 from aiohttp import web
 
-from raftchaos.api.scope import SCOPE
+from raftchaos.api.scope import CLUSTER_USER, SCOPE
 from raftchaos.api.scoped_bodies import body_within
+from raftchaos.client.messages.suites import SaveSuiteBody
 from raftchaos.cluster.admission.admission import task_id_problem
 from raftchaos.common import limits
 from raftchaos.common.errors import Forbidden, UsageError
@@ -14,6 +15,7 @@ from raftchaos.common.http_server.bodies import read_body
 from raftchaos.common.identity.callers import CALLER, KUBERNETES
 from raftchaos.common.schema.api_body import ApiRequestBody
 from raftchaos.common.schema.errors import format_value, spelling_hint
+from raftchaos.verdicts.results.tasks import ScheduleBody
 
 MAX_ANONYMOUS_BODY_BYTES: Final = 16 * 1024
 """The maximum size of the body of an unauthenticated request, which is a sign-in or a join."""
@@ -27,7 +29,8 @@ async def parse_body[B: ApiRequestBody](
 ) -> B:
     """Return the JSON body of a request as an instance of `body_type`. An empty body counts as `{}`.
 
-    If the request is limited to a namespace, so is the document in its body.
+    If the request is limited to a namespace, so is the document in its body. What a Kubernetes user saves for later
+    runs on that user's behalf, so that it ends with the user's rights.
 
     Raises:
         UsageError: The body is not valid JSON for that type.
@@ -38,6 +41,8 @@ async def parse_body[B: ApiRequestBody](
     caller = CALLER.get()
     if caller is not None and caller.auth_method == KUBERNETES and getattr(body, "impersonation", None) is not None:
         raise Forbidden(f"{caller.name} may not act on behalf of another user", hint="leave out `impersonation`")
+    if CLUSTER_USER in request and isinstance(body, SaveSuiteBody | ScheduleBody):
+        body = msgspec.structs.replace(body, impersonation=request[CLUSTER_USER])
     scope = SCOPE.get()
     return body if scope is None else body_within(body, scope)
 

@@ -59,6 +59,10 @@ SCOPE: ContextVar[NamespaceScope | None] = ContextVar("SCOPE", default=None)
 """The scope of the current request, or None if it concerns the whole cluster."""
 
 
+CLUSTER_USER: Final = web.RequestKey("cluster_user", Impersonation)
+"""The key under which a request has its Kubernetes user, if that user's rights in all namespaces have admitted it."""
+
+
 def is_tenant() -> bool:
     """Return whether the rights of the current caller end at a namespace."""
     scope = SCOPE.get()
@@ -115,6 +119,7 @@ async def authorize_user(
     # Whoever may read everywhere does so, but may have a higher role in the namespace that a request is about.
     is_about_namespace = route.is_namespaced and (scope is not None or request.method != "GET")
     if cluster_role.allows(required) and (cluster_role.allows(Role.OPERATOR) or not is_about_namespace):
+        request[CLUSTER_USER] = replace(user, is_cluster_wide=True)
         return as_caller(cluster_role), scope
     namespace = scope.namespace if scope else _namespace_in(request, DEFAULT_NAMESPACE_HEADER) or "default"
     role = await users.role_of(user, namespace)

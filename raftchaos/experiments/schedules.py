@@ -11,6 +11,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from raftchaos.common import limits
+from raftchaos.common.identity.impersonation import restricting
 from raftchaos.common.records.record import Count, Finite, Record, pack
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import ConcurrencyPolicy
@@ -99,7 +100,9 @@ class Schedule(_ScheduleBase, frozen=True):
     @property
     def digest(self) -> str:
         """The hexadecimal SHA-256 of the schedule's definition, excluding its history, owner and `suspended` flag."""
-        return hashlib.sha256(pack(self.without_repairs.definition)).hexdigest()
+        definition = self.without_repairs.definition
+        experiment = replace(definition.orchestration, impersonation=restricting(self.orchestration.impersonation))
+        return hashlib.sha256(pack(replace(definition, orchestration=experiment))).hexdigest()
 
 
 class SuiteSchedule(_ScheduleBase, frozen=True):

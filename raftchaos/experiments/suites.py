@@ -8,7 +8,7 @@ from msgspec import Meta
 from msgspec.structs import replace
 
 from raftchaos.common import limits
-from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.common.identity.impersonation import Impersonation, restricting
 from raftchaos.common.records.record import Count, Record, pack
 from raftchaos.common.schema.api_body import ApiObject
 from raftchaos.common.schema.suite_names import SuiteName
@@ -57,8 +57,13 @@ class ResolvedSuite(Record, frozen=True, omit_defaults=True):
 
     @property
     def has_impersonation(self) -> bool:
-        """Whether the suite runs on behalf of a Kubernetes user."""
-        return self.impersonation is not None or any(each.impersonation is not None for each in self.experiments)
+        """Whether the suite runs within the bounds of a Kubernetes resource or namespace."""
+        return any(map(restricting, (self.impersonation, *(each.impersonation for each in self.experiments))))
+
+    def without_saving_user(self) -> ResolvedSuite:
+        """Return the suite without a user who has saved it with rights in all namespaces."""
+        experiments = tuple(replace(each, impersonation=restricting(each.impersonation)) for each in self.experiments)
+        return replace(self, experiments=experiments, impersonation=restricting(self.impersonation))
 
     @property
     def secret_values(self) -> list[str]:
@@ -119,7 +124,7 @@ class SavedSuite(Record, frozen=True):
     def digest(self) -> str:
         """The hexadecimal SHA-256 of the suite's definition, excluding its history, owner and `suspended` flag."""
         schedule = None if self.schedule is None else self.schedule.definition
-        return hashlib.sha256(pack((self.suite, schedule))).hexdigest()
+        return hashlib.sha256(pack((self.suite.without_saving_user(), schedule))).hexdigest()
 
 
 class SuiteRunStatus(StrEnum):

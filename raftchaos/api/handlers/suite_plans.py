@@ -131,7 +131,7 @@ def complete_suite(state: ClusterState, submitted: SubmittedSuite, impersonation
     """Return a suite with its saved experiments, and with the user on whose behalf all its cells run."""
     saved = submitted.merged_with(state.suites.get(submitted.saved.name))
     if impersonation is None:
-        return saved
+        return replace(saved, suite=saved.suite.without_saving_user())
     experiments = tuple(replace(experiment, impersonation=impersonation) for experiment in saved.suite.experiments)
     plan = saved.suite.plan
     if impersonation.confinement is not None and "" not in impersonation.confinement.namespaces:

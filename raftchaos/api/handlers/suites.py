@@ -39,6 +39,7 @@ from raftchaos.cluster.state_machine import commands
 from raftchaos.common.errors import Conflict, NotFound, UsageError
 from raftchaos.common.hints import InspectWith
 from raftchaos.common.identity.callers import CALLER
+from raftchaos.common.identity.impersonation import restricting
 from raftchaos.common.schema.api_body import EmptyBody
 from raftchaos.common.schema.suite_names import suite_stem
 from raftchaos.experiments.schedules import SuiteSchedule
@@ -251,13 +252,14 @@ async def _run_response(context: Context, run_id: str, *, status: int = 200) -> 
 
 def _check_replacement(existing: SavedSuite | None, new: SavedSuite, body: SaveSuiteBody) -> None:
     """Raise `Conflict` unless a request may replace what is saved. A repeated request finds its own suite."""
-    if body.former_name is not None and (body.impersonation is None or "/" not in new.name):
+    is_from_resource = restricting(body.impersonation) is not None
+    if body.former_name is not None and (not is_from_resource or "/" not in new.name):
         raise UsageError("only the suite of a Kubernetes resource can have `formerName`")
     current_digest = None if existing is None else existing.digest
     if current_digest == new.digest:
         return
     is_of_resource = "/" in new.name or (existing is not None and existing.suite.has_impersonation)
-    if is_of_resource and body.impersonation is None:
+    if is_of_resource and not is_from_resource:
         # The resource would no longer say what runs, and its author's choices would run with the caller's rights.
         raise Conflict(
             f"the suite {new.name} belongs to a ChaosSuite resource in Kubernetes",

@@ -3,10 +3,15 @@
 from typing import Final
 
 from raftchaos.common.identity.impersonation import Impersonation
+from raftchaos.common.identity.service_accounts import NAMESPACE
 from raftchaos.common.network.kubernetes import Json
 
 ACCESS_REVIEWS_PATH: Final = "/apis/authorization.k8s.io/v1/subjectaccessreviews"
 """The path of the SubjectAccessReview API, which checks a user's permissions."""
+PERMISSION_GROUP: Final = "access.raftchaos.io"
+"""The API group of the permissions. It is not that of the experiments, so no wildcard for those includes it."""
+ADMINISTER: Final = {"namespace": NAMESPACE, "group": PERMISSION_GROUP, "resource": "peers", "verb": "administer"}
+"""The permission that makes a Kubernetes user an admin of the peers."""
 
 
 def build_access_review(impersonation: Impersonation, namespace: str) -> Json:
@@ -27,6 +32,11 @@ def build_access_review(impersonation: Impersonation, namespace: str) -> Json:
         "kind": "SubjectAccessReview",
         "spec": {**user, "resourceAttributes": attributes},
     }
+
+
+def with_attributes(review: Json, attributes: Json) -> Json:
+    """Return a review that asks about another permission of the same user."""
+    return {**review, "spec": {**review["spec"], "resourceAttributes": attributes}}
 
 
 def is_allowed(review: Json) -> bool:

@@ -42,3 +42,10 @@ class Impersonation(Record, frozen=True, omit_defaults=True):
     """The protected namespaces, whose pods the experiment must not affect."""
     confinement: Confinement | None = None
     """The further bounds of a suite with planned cells, or None if the intermediary has seen every experiment."""
+    is_cluster_wide: bool = False
+    """Whether the user has saved the experiment directly, with rights in all namespaces. Only their end stops it."""
+
+
+def restricting(impersonation: Impersonation | None) -> Impersonation | None:
+    """Return a user whose rights bound what an experiment may affect and speak for, or None if there are no bounds."""
+    return None if impersonation is None or impersonation.is_cluster_wide else impersonation

@@ -18,9 +18,11 @@ from raftchaos.common.errors import NotFound, Refused, UsageError
 from raftchaos.common.hints import RunCommand
 from raftchaos.common.identity.access_review import (
     ACCESS_REVIEWS_PATH,
+    ADMINISTER,
     build_access_review,
     describe_denial,
     is_allowed,
+    with_attributes,
 )
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.network.kubernetes import (
@@ -125,6 +127,9 @@ class ConsentChecker:
 
 def check_user(server: Kubernetes, impersonation: Impersonation, namespaces: Collection[str]) -> None:
     """Raise `Refused` unless the experiment's user has access to all of the namespaces."""
+    if impersonation.is_cluster_wide:
+        check_cluster_rights(server, impersonation)
+        return
     for namespace in sorted(namespaces):
         if impersonation.allowed_namespace and namespace != impersonation.allowed_namespace:
             own_namespace = impersonation.allowed_namespace
@@ -140,6 +145,17 @@ def check_user(server: Kubernetes, impersonation: Impersonation, namespaces: Col
                 describe_denial(impersonation.user, namespace),
                 hint="contact the administrator of your Kubernetes roles",
             )
+
+
+def check_cluster_rights(server: Kubernetes, user: Impersonation) -> None:
+    """Raise `Refused` unless a user still has one of the rights with which suites and schedules are saved directly."""
+    may_create = build_access_review(user, "")
+    reviews = (may_create, with_attributes(may_create, ADMINISTER))
+    if not any(is_allowed(server.request("POST", ACCESS_REVIEWS_PATH, review)) for review in reviews):
+        raise Refused(
+            f"{user.user}, who has saved this, may no longer create ChaosOrchestrations in all namespaces",
+            hint="have somebody who may do so save the suite or the schedule again",
+        )
 
 
 def _affected_pods(server: Kubernetes, radius: TargetBlastRadius, node: str, step: ResolvedStep) -> Iterator[Json]:

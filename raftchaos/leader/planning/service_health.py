@@ -6,6 +6,7 @@ from raftchaos.cluster.state.damage import Certainty, TaskDamage, short_name
 from raftchaos.cluster.state.problems import MAX_SERVICES_OF_TASK, ServiceHealth
 from raftchaos.cluster.state.progress import Progress
 from raftchaos.cluster.state.task_summary import FinishedTask
+from raftchaos.common.identity.impersonation import restricting
 from raftchaos.common.schema.reason import Abridged, BaseReason, code_of
 from raftchaos.common.verdict import EXIT_CODES, Verdict
 from raftchaos.experiments.reasons.execution import DependencyStayedDown
@@ -43,14 +44,14 @@ def service_health(progress: Progress, summary: FinishedTask, damage: TaskDamage
 
 def _stand_in_name(experiment: ResolvedOrchestration) -> str:
     """Return the name for the service of an experiment that names none. A Kubernetes user's has its namespace."""
-    return f"{experiment.namespace}/{experiment.name}" if experiment.impersonation else experiment.name
+    return f"{experiment.namespace}/{experiment.name}" if restricting(experiment.impersonation) else experiment.name
 
 
 def _may_vouch_for(experiment: ResolvedOrchestration, dependency: str) -> bool:
     """Return whether a task speaks for a dependency. A Kubernetes user could name any in the cell's annotation."""
     namespaces = {experiment.namespace, *(rule.namespace for step in experiment.steps for rule in step.pod_rules)}
     namespace, separator, _ = dependency.partition("/")
-    return experiment.impersonation is None or (bool(separator) and namespace in namespaces)
+    return restricting(experiment.impersonation) is None or (bool(separator) and namespace in namespaces)
 
 
 def _broken_services(experiment: ResolvedOrchestration, summary: FinishedTask, damage: TaskDamage) -> set[str]:

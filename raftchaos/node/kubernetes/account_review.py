@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 from raftchaos.client.messages.cluster import JoinBody
 from raftchaos.common import limits
 from raftchaos.common.errors import ApiServerFailed, Busy, Forbidden, Unauthenticated
-from raftchaos.common.identity.access_review import ACCESS_REVIEWS_PATH, is_allowed
+from raftchaos.common.identity.access_review import ACCESS_REVIEWS_PATH, PERMISSION_GROUP, is_allowed
 from raftchaos.common.identity.callers import SERVICE_ACCOUNT, Caller
 from raftchaos.common.identity.roles import Role
 from raftchaos.common.identity.service_accounts import AUDIENCE, NAMESPACE
@@ -22,8 +22,6 @@ from raftchaos.common.network.kubernetes import Json, Kubernetes
 from raftchaos.common.node_selection import NODE_LABEL, peer_name_of
 from raftchaos.common.system.clock import Clock
 
-PERMISSION_GROUP: Final = "access.raftchaos.io"
-"""The API group of the permissions. It is not that of the experiments, so no wildcard for those includes it."""
 REVIEW_VALID_SECONDS: Final = 30.0
 """How long an operator's token is accepted without a new review, and so the delay of a revocation."""
 

@@ -30,6 +30,7 @@ from raftchaos.cluster.state.targeting import (
 from raftchaos.common import limits
 from raftchaos.common.errors import ApiServerFailed, Refused, UsageError
 from raftchaos.common.hints import InspectWith
+from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.network.kubernetes import (
     CONSENT_ANNOTATION,
     HTTP_NOT_FOUND,
@@ -49,6 +50,7 @@ from raftchaos.common.records.record import pack
 from raftchaos.common.schema.fault_type import SPEAKS_HTTP_PARAMETER
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.discovery.workloads import pods_named
+from raftchaos.faults.kubernetes.authorization import check_cluster_rights
 from raftchaos.faults.spec.registry import FAULTS
 from raftchaos.faults.spec.resolved import Pod, PodRule, ResolvedFault, ResolvedStep
 from raftchaos.faults.spec.traffic_access import Consent
@@ -85,6 +87,8 @@ async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str,
         ApiServerFailed: If the API server fails or does not respond in time.
     """
     orchestration = confine(orchestration)
+    if (user := orchestration.impersonation) is not None and user.is_cluster_wide:
+        await _check_saving_user(user)
     if not orchestration.targets_pods:
         return orchestration
     try:
@@ -107,6 +111,18 @@ async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str,
             return await asyncio.to_thread(_resolve_steps, server, orchestration, dict(nodes))
     except TimeoutError:
         raise ApiServerFailed(f"the API server did not list the pods within {_LOOKUP_TIMEOUT_SECONDS:.0f} s") from None
+
+
+async def _check_saving_user(user: Impersonation) -> None:
+    """Check a user's rights in all namespaces, which hosts outside of Kubernetes cannot do before an injection."""
+    try:
+        server = Kubernetes(in_cluster_url())
+    except UsageError:
+        raise Refused(
+            f"this peer does not run in Kubernetes, so it cannot check the rights of {user.user}",
+            hint="save the suite or the schedule with a token",
+        ) from None
+    await asyncio.to_thread(check_cluster_rights, server, user)
 
 
 def _peer_by_kubernetes_node(nodes: Mapping[str, Node]) -> dict[str, str]:

@@ -8,6 +8,7 @@ from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any
 from urllib.parse import urlencode
 
+from raftchaos.common.identity.impersonation import restricting
 from raftchaos.common.identity.service_accounts import NAMESPACE
 from raftchaos.common.network.kubernetes import Json, Kubernetes, list_pods
 from raftchaos.common.schema.base import SpecModel
@@ -33,9 +34,8 @@ def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) ->
     """
     # There are two possible restrictions: the rights of a known `user`, or confinement to the namespace
     # `allowed_namespace` if the user is unknown. If neither applies, there is nothing to check.
-    if experiment.impersonation is None or not (
-        experiment.impersonation.user or experiment.impersonation.allowed_namespace
-    ):
+    user = restricting(experiment.impersonation)
+    if user is None or not (user.user or user.allowed_namespace):
         return
     probes = (*experiment.steady_state, *(hook.action for hook in experiment.hooks))
     requests: list[tuple[type[SpecModel], Mapping[str, Any]]] = [
@@ -49,7 +49,7 @@ def authorize_requests(server: Kubernetes, experiment: ResolvedOrchestration) ->
         hosts |= named_hosts
         if not named_hosts:
             namespaces.add(str(parameters.get("namespace", "")))
-    check_user(server, experiment.impersonation, namespaces | set(_namespaces_of_hosts(server, hosts)))
+    check_user(server, user, namespaces | set(_namespaces_of_hosts(server, hosts)))
 
 
 def _namespaces_of_hosts(server: Kubernetes, hosts: Collection[str]) -> Iterator[str]:

@@ -10,7 +10,13 @@ from datetime import datetime
 from typing import Final, NamedTuple
 
 from raftchaos.common.errors import ApiServerFailed, Busy, Unauthenticated
-from raftchaos.common.identity.access_review import ACCESS_REVIEWS_PATH, build_access_review, is_allowed
+from raftchaos.common.identity.access_review import (
+    ACCESS_REVIEWS_PATH,
+    ADMINISTER,
+    build_access_review,
+    is_allowed,
+    with_attributes,
+)
 from raftchaos.common.identity.impersonation import Impersonation
 from raftchaos.common.identity.kubernetes_login import (
     LOGIN_SECONDS,
@@ -19,14 +25,12 @@ from raftchaos.common.identity.kubernetes_login import (
     signing_request_name,
 )
 from raftchaos.common.identity.roles import Role
-from raftchaos.common.identity.service_accounts import NAMESPACE
 from raftchaos.common.network.kubernetes import HTTP_NOT_FOUND, Json, Kubernetes
 from raftchaos.common.records.record import pack
 from raftchaos.common.system.clock import Clock
-from raftchaos.node.kubernetes.account_review import PERMISSION_GROUP, REVIEW_VALID_SECONDS
+from raftchaos.node.kubernetes.account_review import REVIEW_VALID_SECONDS
 from raftchaos.operator.authorization import parse_user_info
 
-_ADMINISTER: Final = {"namespace": NAMESPACE, "group": PERMISSION_GROUP, "resource": "peers", "verb": "administer"}
 _MAX_CONCURRENT_REQUESTS: Final = 2  # Anyone can cause a review, which must not use up the peer's threads.
 _MAX_REMEMBERED: Final = 1000  # A user chooses the namespaces, and can create any number of logins.
 _LOGIN_HINT: Final = "run the command again, which logs in anew"
@@ -95,9 +99,9 @@ class UserReviewer:
         may_create = review["spec"]["resourceAttributes"]
         permissions = {Role.OPERATOR: may_create, Role.VIEWER: {**may_create, "verb": "list"}}
         if namespace is None:
-            permissions = {Role.ADMIN: _ADMINISTER, **permissions}
+            permissions = {Role.ADMIN: ADMINISTER, **permissions}
         for role, attributes in permissions.items():
-            question = {**review, "spec": {**review["spec"], "resourceAttributes": attributes}}
+            question = with_attributes(review, attributes)
             if is_allowed(await self._request("POST", ACCESS_REVIEWS_PATH, question) or {}):
                 return role
         return None

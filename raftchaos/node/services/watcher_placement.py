@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from raftchaos.cluster.state.registry import Node, NodeStatus
 from raftchaos.cluster.state.targeting import matches, selection_size, sort_by_hash
 from raftchaos.common.errors import RaftchaosError
+from raftchaos.common.identity.impersonation import restricting
 from raftchaos.common.node_selection import NODE_LABEL, TargetRule
 from raftchaos.common.records.record import Count, PeerMessage, unpack
 from raftchaos.experiments.resolved import ResolvedOrchestration
@@ -89,7 +90,7 @@ def count_instances(
 def nodes_to_ask(experiment: ResolvedOrchestration, nodes: Mapping[str, Node]) -> list[str]:
     """Return the nodes that may run watchers. Only those in Kubernetes can check the rights of a Kubernetes user."""
     names = live_nodes(nodes, experiment.environment)
-    user = experiment.impersonation
+    user = restricting(experiment.impersonation)
     if user is None:
         return names
     may_use_hosts = not experiment.targets_pods if user.confinement is None else "" in user.confinement.namespaces

@@ -2,7 +2,7 @@
 
 import pytest
 
-from raftchaos.node.kubernetes.account_review import PERMISSION_GROUP
+from raftchaos.common.identity.access_review import PERMISSION_GROUP
 from tests.support.real_kubernetes.api_server import RbacPermission, granted_permissions, used_permissions
 from tests.support.real_kubernetes.pod_cluster import PodCluster
 
