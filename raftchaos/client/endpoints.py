@@ -118,16 +118,18 @@ class EndpointResolver:
         self._tls_authorities = ""  # The `Credentials.authorities` for which `_tls` was created.
         self._usage_locks: dict[Path, UsageLock] = {}
         self.gateway = None if credentials is None else credentials.gateway
-        self._passages: dict[str, Passage] = {}  # The latest to each address.
 
     @property
     def has_renewed_credentials(self) -> bool:
         """Whether the credentials change, so that a result of `resolve` is good for only one request."""
         return self.gateway is not None or (self._credentials is not None and self._credentials.source is not None)
 
-    def repair(self, address: str, error: RaftchaosError) -> bool:
+    async def open_passage(self, address: str) -> Passage | None:
+        """Return the gateway's way to a peer, for one request, or None without a gateway. Raises `NotSentError`."""
+        return None if self.gateway is None else await DedicatedThread("the gateway").run(self.gateway.open, address)
+
+    def repair(self, address: str, passage: Passage | None, error: RaftchaosError) -> bool:
         """Report an error that has kept a request from having an effect. Return whether a new attempt may avoid it."""
-        passage = self._passages.pop(address, None)
         if self.gateway is None or passage is None:
             return False
         self.gateway.repair(address, passage, error)
@@ -149,17 +151,17 @@ class EndpointResolver:
                 previous_lock.close()
             self._usage_locks[socket] = lock
 
-    async def resolve(self, address: str) -> tuple[HttpEndpoint, dict[str, str]]:
+    async def resolve(self, address: str, passage: Passage | None = None) -> tuple[HttpEndpoint, dict[str, str]]:
         """Return the endpoint of the peer at `HOST:PORT`, and the headers that authenticate the caller.
+
+        Args:
+            passage: The result of `open_passage`.
 
         Raises:
             NotSentError: The peer cannot be reached with these credentials.
             Refused: The peer belongs to another cluster.
         """
-        if self.gateway is not None:
-            self._passages.pop(address, None)
-            passage = await DedicatedThread("the gateway").run(self.gateway.open, address)
-            self._passages[address] = passage
+        if passage is not None:
             tls = await self._tls_context(address, Credentials(authorities=passage.authorities))
             return HttpEndpoint(passage.address, tls=tls), dict(passage.headers)
         credentials = self._credentials

@@ -18,7 +18,7 @@ from urllib.parse import urlencode
 import msgspec
 from msgspec import Struct, field
 
-from raftchaos.client.endpoints import Credentials, EndpointResolver, NotSentError
+from raftchaos.client.endpoints import Credentials, EndpointResolver, NotSentError, Passage
 from raftchaos.client.http import NOT_A_PEER_HINT, ConnectError, ConnectionPool, IncompleteResponseError
 from raftchaos.common import limits
 from raftchaos.common.errors import (
@@ -200,17 +200,20 @@ class Transport:
         return [(index, self.peers[index]) for index in indexes]
 
     async def _attempt(self, address: str, request: ApiRequest, timeout: float) -> Any:
-        try:
-            return await self._send(address, request, timeout)
-        except (NotSentError, Unauthenticated) as error:
-            if not self._endpoints.repair(address, error):
-                raise
-        return await self._send(address, request, timeout)
+        repaired_errors: set[type[RaftchaosError]] = set()  # The way to a peer and the login can both have ended.
+        while True:
+            passage = await self._endpoints.open_passage(address)
+            try:
+                return await self._send(address, passage, request, timeout)
+            except (NotSentError, Unauthenticated) as error:
+                if type(error) in repaired_errors or not self._endpoints.repair(address, passage, error):
+                    raise
+                repaired_errors.add(type(error))
 
-    async def _send(self, address: str, request: ApiRequest, timeout: float) -> Any:
+    async def _send(self, address: str, passage: Passage | None, request: ApiRequest, timeout: float) -> Any:
         target = request.path + (f"?{urlencode(request.params)}" if request.params else "")
         with _translate_errors(address):
-            endpoint, headers = await self._resolve(address)
+            endpoint, headers = await self._resolve(address, passage)
             deadline = asyncio.get_running_loop().time() + timeout
             if request.body is not None:
                 headers = {**headers, "Content-Type": "application/json"}
@@ -234,7 +237,7 @@ class Transport:
             return data.decode("utf-8", "replace")
         return self._record_envelope(_decode_json(address, data, request))
 
-    async def _resolve(self, address: str) -> tuple[HttpEndpoint, Mapping[str, str]]:
+    async def _resolve(self, address: str, passage: Passage | None) -> tuple[HttpEndpoint, Mapping[str, str]]:
         """Return the result of `EndpointResolver.resolve`, which stays valid while a connection to the peer is open.
 
         Finding a local peer takes a test connection, which costs both sides about as much as a request.
@@ -243,7 +246,7 @@ class Transport:
             endpoint, headers = self._resolved[address]
             if self._pool.has_idle_connection(endpoint):
                 return endpoint, headers
-        endpoint, headers = await self._endpoints.resolve(address)
+        endpoint, headers = await self._endpoints.resolve(address, passage)
         self._resolved[address] = endpoint, headers | self._scope_headers
         return self._resolved[address]
 
@@ -265,10 +268,11 @@ class Transport:
         target = f"{PREFIX}/events" + ("" if task is None else f"?{urlencode({'task': task})}")
         headers |= self._scope_headers
         decoder = Decoder()
-        with self._repairing(address), _translate_errors(address):
+        passage = await self._endpoints.open_passage(address)
+        with self._repairing(address, passage), _translate_errors(address):
             async with AsyncExitStack() as stack:
                 async with asyncio.timeout(ATTEMPT_TIMEOUT_SECONDS):
-                    endpoint, auth_headers = await self._endpoints.resolve(address)
+                    endpoint, auth_headers = await self._endpoints.resolve(address, passage)
                     connection = await stack.enter_async_context(
                         self._pool.connection(endpoint, CONNECT_TIMEOUT_SECONDS)
                     )
@@ -286,12 +290,12 @@ class Transport:
                     yield ServerSentEvent("", "", decoder.last_event_id)
 
     @contextmanager
-    def _repairing(self, address: str) -> Iterator[None]:
+    def _repairing(self, address: str, passage: Passage | None) -> Iterator[None]:
         """Raise an error that the next attempt may avoid as NotSentError, after which a stream is resumed."""
         try:
             yield
         except (NotSentError, Unauthenticated) as error:
-            if self._endpoints.repair(address, error):
+            if self._endpoints.repair(address, passage, error):
                 raise NotSentError(error.message, hint=error.hint) from error
             raise
 

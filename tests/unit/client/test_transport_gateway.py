@@ -1,5 +1,6 @@
 """Tests of a client that reaches its peers through a gateway, whose forwards and logins come and go."""
 
+import asyncio
 import socket
 from contextlib import aclosing
 from dataclasses import dataclass, field
@@ -31,7 +32,8 @@ class ScriptedGateway:
         return self.passages[address][0]
 
     def repair(self, address, passage, error):
-        self.passages[address].remove(passage)
+        if passage in self.passages[address][:1]:
+            self.passages[address].remove(passage)
 
 
 @pytest.fixture
@@ -63,6 +65,13 @@ async def test_so_does_a_stream(passages, broken):
     gateway = ScriptedGateway({VOTERS[0]: [passages[broken], passages["working"]]})
     async with client_of(gateway) as client, aclosing(client.messages()) as messages:
         assert (await anext(messages)).id
+
+
+async def test_concurrent_requests_survive_the_loss_of_the_forward_and_then_of_the_login(passages):
+    gateway = ScriptedGateway({VOTERS[0]: [passages["closed"], passages["expired"], passages["working"]]})
+    async with client_of(gateway) as client:
+        sessions = await asyncio.gather(*(client.session() for _ in range(3)))
+    assert [session.name for session in sessions] == ["viewer"] * 3
 
 
 async def test_the_next_voter_stands_in_and_observers_are_not_tried(passages):
