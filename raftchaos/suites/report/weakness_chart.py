@@ -115,7 +115,7 @@ def _jobs_plot(accepted: Sequence[int], finished: Sequence[int], shade: Markup) 
         shapes.append(tag("path", d=f"M0,{top}{steps}H{len(counts)}V{top}z", fill=COLORS[tone], class_=f"area {tone}"))
     totals = f"{format_count(sum(finished))} finished of {format_count(sum(accepted))}"
     keys = {"finished": "rate", "waiting": "waiting"}
-    return _plot(f"Jobs so far: {totals}", keys, totals, shade, _scaled(shapes, len(accepted), top))
+    return _plot(f"Jobs of this test: {totals}", keys, totals, shade, _scaled(shapes, len(accepted), top))
 
 
 def _scaled(shapes: Sequence[Markup], width: float, height: float) -> Markup:

@@ -177,10 +177,11 @@ def _job_observation(reason: observations.JobObservation) -> str:
                 )
             return f"{unseen}: the audit's read URL answers {status}, so either it is wrong or no job gets done"
         case observations.JobsNotFinishing(_, waiting, seconds, failure):
-            jobs = "the only accepted job was not" if waiting == 1 else f"none of {_grouped(waiting)} accepted jobs was"
+            backlog = f"{_grouped(waiting)} were waiting, including any from before the test"
+            period = f"in {seconds} s, while {'one was waiting' if waiting == 1 else backlog}"
             if failure:
-                return f"{jobs} read back in {seconds} s ({describe_failure(failure)})"
-            return f"{jobs} finished in {seconds} s"
+                return f"no job was read back {period} ({describe_failure(failure)})"
+            return f"no job was finished {period}"
         case observations.TooFewJobsFinished(load):
             return f"too few jobs of {_quoted(load)} have finished since the fault"
         case observations.JobsRefused(load):

@@ -367,7 +367,10 @@ EXAMPLES: list[tuple[AnyReason, str]] = [
         f"{UNVERIFIED_WRITES_TEXT}: 7 of these jobs are not done, and may still be waiting in a queue",
     ),
     (assertions.JobsFinishAgain("orders"), "the jobs of 'orders' are being finished again"),
-    (observations.JobsNotFinishing("orders", 63, 90), "none of 63 accepted jobs was finished in 90 s"),
+    (
+        observations.JobsNotFinishing("orders", 63, 90),
+        "no job was finished in 90 s, while 63 were waiting, including any from before the test",
+    ),
     (
         observations.JobsNeverSeen("orders", 45, 45, 404),
         (
