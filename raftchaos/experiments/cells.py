@@ -289,6 +289,11 @@ class AuditCounts(ApiObject, frozen=True, kw_only=True):
     duplicated: int
     reordered: int
 
+    @property
+    def has_only_repeated(self) -> bool:
+        """Whether some were duplicated, and none was lost."""
+        return bool(self.duplicated and not self.lost)
+
 
 class WeaknessCause(StrEnum):
     """Why a service fails, as far as the evidence shows. The failed cells with one cause need one fix."""

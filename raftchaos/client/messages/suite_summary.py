@@ -48,7 +48,7 @@ class RankedFailure(ApiObject, frozen=True, kw_only=True):
     harm: Harm
     requests: RequestCounts | None
     is_new: bool
-    """Whether the cell had passed before."""
+    """Whether the cell had passed, and is not accepted."""
     is_accepted: bool
     text: str
     """What happened, in sentences."""
@@ -66,7 +66,7 @@ class Weakness(ApiObject, frozen=True, kw_only=True):
     experiments: tuple[str, ...]
     """The cells, the worst first."""
     is_new: bool
-    """Whether any of the cells had passed before."""
+    """Whether any of the failures is new."""
     is_accepted: bool
     title: str
     """The harm and its event, without a full stop, such as "Jobs stop after a 3 s outage of redis"."""

@@ -21,6 +21,7 @@ from raftchaos.suites.report.weaknesses import seen_cause
 from raftchaos.verdicts.assembly.task_views import reason_view
 from raftchaos.verdicts.report.diagnosis_text import describe_diagnosis
 from raftchaos.verdicts.wording.explanations import VerdictFacts, describe_verdict
+from raftchaos.verdicts.wording.replacement_sentences import REPLACEMENT_FIXES
 from raftchaos.verdicts.wording.sentences import describe, describe_explanation
 from raftchaos.verdicts.wording.service_sentences import advise_on_finding, advise_on_miss
 
@@ -82,6 +83,8 @@ def _advice(grounds: Grounds) -> str | None:
         case None:
             misses = (reason for reason in grounds.explanation.reasons if isinstance(reason, FaultMissedService))
             return next((advise_on_miss(miss.cause) for miss in misses), None)
+        case ObservedCause(suspect=suspect) if suspect is not None and suspect in REPLACEMENT_FIXES:
+            return REPLACEMENT_FIXES[suspect]
         case ObservedCause():
             return advise_on_finding(cause.finding, cause.suspect, has_audit=cause.has_audit)
         case DiagnosedCause():

@@ -19,7 +19,9 @@ def link_results(cells: Sequence[MatrixCell], untested: Sequence[SystemPart] = (
         cells_by_link[cell.position.service, cell.position.dependency].append(cell)
     results = [_result(service, dependency, own) for (service, dependency), own in cells_by_link.items()]
     urgency = {status: index for index, status in enumerate(LinkStatus)}
-    return sorted(results, key=lambda link: (urgency[link.status], link.service, not link.dependency, link.dependency))
+    return sorted(
+        results, key=lambda link: (urgency[link.status], link.service, link.dependency is None, link.dependency)
+    )
 
 
 def _result(service: str, dependency: str | None, cells: Sequence[MatrixCell]) -> LinkResult:

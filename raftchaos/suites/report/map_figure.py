@@ -98,7 +98,7 @@ class _Frame(NamedTuple):
 
 
 def _figure(links: Sequence[LinkResult], weak_services: Collection[str]) -> Markup:
-    services = sorted({link.service for link in links} | {link.dependency for link in links if link.dependency})
+    services = sorted({name for link in links for name in (link.service, link.dependency) if name is not None})
     by_edge = {(link.service, link.dependency): link for link in links if link.dependency not in (None, link.service)}
     edges = sorted((service, dependency) for service, dependency in by_edge if dependency is not None)
     frame = _Frame(lay_out(services, edges, _box_width, gap=30), True, _BOX_HEIGHT, _BOX_HEIGHT + 54)
@@ -108,7 +108,9 @@ def _figure(links: Sequence[LinkResult], weak_services: Collection[str]) -> Mark
     routes = _routes(frame)
     # Later elements cover earlier ones, and the links come with the most urgent first.
     drawn = [
-        (link, routes[service, dependency]) for (service, dependency), link in reversed(by_edge.items()) if dependency
+        (link, routes[service, dependency])
+        for (service, dependency), link in reversed(by_edge.items())
+        if dependency is not None
     ]
     sign_places = _sign_places([points for _, points in drawn])
     own_results = {link.service: link for link in reversed(links) if link.dependency in (None, link.service)}
@@ -227,7 +229,10 @@ def _box(frame: _Frame, service: str, own_result: LinkResult | None, *, is_weak:
         tag("text", _short_name(service), x=x, y=y, text_anchor="middle", dominant_baseline="central"),
         class_="service weak" if is_weak else "service",
     )
-    return box if own_result is None else join(box, _sign(own_result, (x + width / 2 - 4, y - height / 2 + 2)))
+    # The sign is only about the service's own instances, but a green one would seem to clear the whole service.
+    if own_result is None or (is_weak and own_result.status is LinkStatus.PASSED):
+        return box
+    return join(box, _sign(own_result, (x + width / 2 - 4, y - height / 2 + 2)))
 
 
 def _short_name(service: str) -> str:

@@ -136,4 +136,5 @@ def _failure(cell: MatrixCell, weakness: Weakness) -> RankedFailure:
 
 
 def _is_new_failure(cell: MatrixCell) -> bool:
-    return cell.has_changed and cell.earlier is not None and cell.earlier.verdict is Verdict.PASSED
+    had_passed = cell.earlier is not None and cell.earlier.verdict is Verdict.PASSED
+    return had_passed and cell.has_changed and not cell.is_accepted_failure

@@ -71,7 +71,10 @@ def main_sentence(view: SuiteRunView) -> str:
     if refusal := view.failed_check or _leading_refusal(view):
         return f"No test has run: {refusal}."
     if not _has_own_results(view):
-        return describe_counts(view.counts)
+        counts_text = describe_counts(view.counts)
+        if failure := _describe_other_failures(view):
+            return f"{failure} {counts_text}" if view.counts.applicable else failure
+        return counts_text
     return _describe_weaknesses(view)
 
 
@@ -87,19 +90,29 @@ def _describe_weaknesses(view: SuiteRunView) -> str:
         return f"{weaknesses[0].title} (the worst of {len(weaknesses)} weaknesses)."
     if weaknesses:
         return f"{weaknesses[0].title}."
-    if failed := [
-        other.experiment for other in view.other_experiments if other.exit_code == EXIT_CODES[Verdict.FAILED]
-    ]:
-        return f"The system has failed {format_names(failed)}."
+    if failure := _describe_other_failures(view):
+        return failure
     found = "No weakness was found besides the accepted ones" if counts.accepted else "No weakness was found"
-    if open_count := counts.could_not_tell + counts.not_run + counts.outdated + counts.gone:
-        total = count_of(counts.passed + counts.accepted + open_count, "test")
+    other_verdicts = Counter(run_verdict(other.exit_code) for other in view.other_experiments)
+    passed = counts.passed + other_verdicts[Verdict.PASSED]
+    open_cells = counts.could_not_tell + counts.not_run + counts.outdated + counts.gone
+    if open_count := open_cells + other_verdicts[Verdict.INCONCLUSIVE]:
+        total = count_of(passed + counts.accepted + open_count, "test")
         return f"{found}, but {open_count} of {total} {'has' if open_count == 1 else 'have'} no result."
     if counts.untested:
         return f"{found}, but parts of the system are untested."
+    if older := sum(cell.is_carried_over and cell.is_applicable for cell in view.cells):
+        total = count_of(passed + counts.accepted, "result")
+        return f"{found}, but {older} of {total} {'is' if older == 1 else 'are'} from before this run."
     if counts.accepted:
         return f"{found}."
-    return f"{found}: the system has passed {'its only test' if counts.passed == 1 else f'all {counts.passed} tests'}."
+    return f"{found}: the system has passed {'its only test' if passed == 1 else f'all {passed} tests'}."
+
+
+def _describe_other_failures(view: SuiteRunView) -> str | None:
+    """Return a sentence on the failed experiments that have no cell, or None if there are none."""
+    failed = [other.experiment for other in view.other_experiments if run_verdict(other.exit_code) is Verdict.FAILED]
+    return f"The system has failed {format_names(failed)}." if failed else None
 
 
 def _describe_changes(changes: Sequence[CellChange]) -> str | None:

@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from raftchaos.client.messages.suite_summary import Weakness
-from raftchaos.experiments.cells import CellFigures, MatrixCell
+from raftchaos.experiments.cells import WORKLOAD_FAULTS, CellFigures, MatrixCell
 from raftchaos.reports import document as model
 from raftchaos.reports.document import Block, BulletList, Paragraph, Span, Strong, Text, with_code_spans
 from raftchaos.reports.text import count_of, format_count, format_duration
@@ -87,6 +87,9 @@ def _chart(cell: MatrixCell, reports: Mapping[str, TaskReport]) -> Block:
     chart = weakness_chart(cell, report)
     if chart is None:
         return model.HtmlOnly(model.note("There is no chart, because the record has no readable requests or jobs."))
+    if cell.position.fault in WORKLOAD_FAULTS and cell.counted_at == cell.position.service:
+        gap = model.note("The chart lacks the calls that reached no pod.")
+        return model.HtmlOnly(model.Group([model.Figure(chart), gap], "incomplete"))
     return model.Figure(chart)
 
 

@@ -13,7 +13,7 @@ from raftchaos.experiments.reasons.service import Suspect
 from raftchaos.reports import fixes
 from raftchaos.suites.report.labels import on_one_line
 from raftchaos.suites.report.weaknesses import CellGroup
-from raftchaos.verdicts.wording.replacement_sentences import REPLACEMENT_ADVICE
+from raftchaos.verdicts.wording.replacement_sentences import FURTHER_STEPS, REPLACEMENT_FIXES
 
 _PROGRAM: Final = re.compile(r"(?<![a-z])(nginx|pgbouncer)(?![a-z])(?![^/]*/)")
 """A program with settings of its own, in the name of a service. The name of a namespace says nothing."""
@@ -84,6 +84,8 @@ _OTHER_CAUSES: Final = {
     ),
     WeaknessCause.NO_BULKHEAD: ("The calls may have no timeout, or a long one.",),
 }
+_FURTHER_STEPS: Final = {REPLACEMENT_FIXES[suspect]: steps for suspect, steps in FURTHER_STEPS.items()}
+"""What else replaced pods may need, by their fix. A cell has that fix as its advice, but not its suspect."""
 
 
 class Fix(NamedTuple):
@@ -102,7 +104,7 @@ def fix_for(group: CellGroup) -> Fix:
         program = _program_of(group.service)
         template = _PROGRAM_FIXES.get((program, group.cause)) or _PROTOCOL_FIXES.get((cell.protocol, group.cause))
     text = template.format(dependency=dependency) if template else _general_fix(group)
-    return Fix(on_one_line(text), _OTHER_CAUSES.get(group.cause, ()))
+    return Fix(on_one_line(text), _FURTHER_STEPS.get(text) or _OTHER_CAUSES.get(group.cause, ()))
 
 
 def _program_of(service: str) -> str | None:
@@ -118,7 +120,7 @@ def _general_fix(group: CellGroup) -> str:
     if advice := next((cell.advice for cell in own_cells if cell.advice and cell.cause is group.cause), None):
         return advice
     worst = group.cells[0]
-    if worst.audit is not None and worst.audit.duplicated and not worst.audit.lost:
+    if worst.audit is not None and worst.audit.has_only_repeated:
         return fixes.make_idempotent()
     names = dict.fromkeys(cell.position.dependency for cell in own_cells if cell.position.dependency)
     dependency = format_names(list(names)) or "a dependency"
@@ -133,7 +135,7 @@ def _fix_for_harm(cell: MatrixCell, dependency: str) -> str:
     if cell.harm is Harm.LEAKED:
         return fixes.close_old_client(dependency)
     if cell.position.fault in WORKLOAD_FAULTS:
-        return REPLACEMENT_ADVICE[Suspect.NO_PRE_STOP]
+        return REPLACEMENT_FIXES[Suspect.NO_PRE_STOP]
     return fixes.try_other_instance() if cell.position.is_cut_off else fixes.add_fallback(dependency)
 
 

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from typing import Final
 
 from raftchaos.experiments.cells import (
-    WORKLOAD_FAULTS,
     Aftermath,
     AuditCounts,
     FaultKind,
@@ -113,8 +112,6 @@ def _harm_title(cell: MatrixCell) -> str:
         return f"Accepted work is {next(iter(_defects(cell.audit)))}"
     if cell.cause is WeaknessCause.LIVENESS_PROBE:
         return f"Kubernetes kills {service}"
-    if cell.harm is Harm.OTHER and cell.position.fault in WORKLOAD_FAULTS:
-        return "Requests fail"
     if cell.harm is Harm.OTHER and cell.requests is not None and cell.requests.bad:
         return f"Requests {'fail' if _mostly_failed(cell.requests) else 'are late'}"
     return _HARM_TITLES[cell.harm].format(service=service)

@@ -1,7 +1,7 @@
 """Groups the failed cells of a run by their cause, and ranks these weaknesses by what the users meet."""
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Hashable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.experiments.cells import CellOutcome, CellStatus, FaultKind, Harm, MatrixCell, WeaknessCause
@@ -77,11 +77,24 @@ def group_failures(cells: Sequence[MatrixCell]) -> list[CellGroup]:
         cause = _cause_of(cell, cells_by_link[cell.position.service, cell.position.dependency])
         is_about_link = cause not in _CAUSES_IN_THE_SERVICE and cell.blamed_instead is None
         dependency = cell.position.dependency if is_about_link else None
-        detail = (cell.advice or cell.harm) if cause is WeaknessCause.OTHER else None
+        detail = _detail_of(cell, cause)
         key = (cell.status, cell.blamed_service, dependency, cause, detail)
         groups[key].append(cell)
         causes[key] = cause
     return [CellGroup(causes[key], members[0].blamed_service, members) for key, members in groups.items()]
+
+
+def _detail_of(cell: MatrixCell, cause: WeaknessCause) -> Hashable:
+    """Return what tells the failures with one kind of cause apart, if they need different fixes."""
+    match cause:
+        case WeaknessCause.OTHER:
+            return cell.advice or (cell.harm, cell.position.is_cut_off)
+        case WeaknessCause.LOST_WRITES:
+            return cell.audit is not None and cell.audit.has_only_repeated
+        case WeaknessCause.BROKEN_CONNECTIONS:
+            return cell.position.service  # A broken caller has a client for each of the tested services.
+        case _:
+            return None
 
 
 def rank(cell: MatrixCell) -> tuple[bool, float, int, int]:

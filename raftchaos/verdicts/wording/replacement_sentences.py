@@ -12,24 +12,19 @@ BUDGET: Final = "maxUnavailable: 1"
 SURGE: Final = "strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}"
 READINESS_PROBE: Final = "readinessProbe: {tcpSocket: {port: PORT}, periodSeconds: 2}"
 
-_ACCEPTANCE: Final = "If this loss is acceptable, accept the cell."
+_ACCEPTANCE: Final = "If this loss is acceptable, accept the failure."
 _ALSO_PRE_STOP: Final = f"The container also needs `{PRE_STOP}`, if it has no such hook."
-REPLACEMENT_ADVICE: Final[Mapping[Suspect, str]] = {
+REPLACEMENT_FIXES: Final[Mapping[Suspect, str]] = {
     Suspect.ONE_REPLICA: (
         "The only pod stops before its replacement is ready. Unless it keeps data of its own, as a cache does, "
-        f"set `{REPLICAS}`, and add a PodDisruptionBudget with `{BUDGET}`, so that a drain spares one. "
-        f"{_ALSO_PRE_STOP} {_ACCEPTANCE}"
+        f"set `{REPLICAS}`, and add a PodDisruptionBudget with `{BUDGET}`, so that a drain spares one."
     ),
     Suspect.ONE_REPLICA_WITH_DATA: (
-        "The service is down until a new pod has its volume, and more replicas would not share that data. Only "
-        f"replication with a failover, or callers that retry for this long, can hide that. {_ACCEPTANCE}"
+        "The service is down until a new pod has its volume, and more replicas would not share that data. "
+        f"{_ACCEPTANCE}"
     ),
-    Suspect.STOPS_FIRST: (
-        f"The old pods stop before a new one is ready. Give the Deployment `{SURGE}`. {_ALSO_PRE_STOP} {_ACCEPTANCE}"
-    ),
-    Suspect.NO_READINESS_PROBE: (
-        f"A new pod gets requests before it listens. Give its container `{READINESS_PROBE}`. {_ALSO_PRE_STOP}"
-    ),
+    Suspect.STOPS_FIRST: f"The old pods stop before a new one is ready. Give the Deployment `{SURGE}`.",
+    Suspect.NO_READINESS_PROBE: f"A new pod gets requests before it listens. Give its container `{READINESS_PROBE}`.",
     Suspect.NO_PRE_STOP: (
         "A pod is told to stop while requests are still sent to it. Let it go on until they have ended: give its "
         f"container `{PRE_STOP}`, and keep `terminationGracePeriodSeconds` above that."
@@ -39,3 +34,17 @@ REPLACEMENT_ADVICE: Final[Mapping[Suspect, str]] = {
         "connections. Make the hook outlast the longest request, and `terminationGracePeriodSeconds` the hook."
     ),
 }
+"""The one change that a report's card shows."""
+FURTHER_STEPS: Final[Mapping[Suspect, tuple[str, ...]]] = {
+    Suspect.ONE_REPLICA: (_ALSO_PRE_STOP, _ACCEPTANCE),
+    Suspect.ONE_REPLICA_WITH_DATA: (
+        "Only replication with a failover, or callers that retry for this long, can hide the outage.",
+    ),
+    Suspect.STOPS_FIRST: (_ALSO_PRE_STOP, _ACCEPTANCE),
+    Suspect.NO_READINESS_PROBE: (_ALSO_PRE_STOP,),
+}
+"""What a card folds away."""
+REPLACEMENT_ADVICE: Final[Mapping[Suspect, str]] = {
+    suspect: " ".join((fix, *FURTHER_STEPS.get(suspect, ()))) for suspect, fix in REPLACEMENT_FIXES.items()
+}
+"""The whole advice, for the report of a single task."""

@@ -2,10 +2,10 @@
 
 from msgspec.structs import replace
 
-from raftchaos.experiments.cells import CellFigures
+from raftchaos.experiments.cells import CellFigures, CellPosition, FaultKind
 from raftchaos.suites.report.formats import render_suite_run
 from tests.support.html import HOSTILE_TEXT, ParsedHtml
-from tests.support.report.broken_systems import BUILD_REPORTS, BUILD_RUN, JOBS_STOP, broken
+from tests.support.report.broken_systems import BUILD_REPORTS, BUILD_RUN, JOBS_STOP, broken, recorded
 from tests.support.report.suite_runs import failed, view_of
 
 
@@ -46,3 +46,10 @@ def test_the_names_in_a_chart_and_on_the_map_stay_text() -> None:
     cell = replace(cell, position=replace(cell.position, service="{0}<b>", dependency=HOSTILE_TEXT))
     page = ParsedHtml(render_suite_run(view_of([cell]), "html", [replace(JOBS_STOP, timeline=timeline)]))
     assert [name for name, _ in page.tags].count("script") == 1
+
+
+def test_a_chart_says_that_it_lacks_the_calls_that_reached_no_pod() -> None:
+    report = recorded("nginx-own-eviction", fault_seconds=3, failing_seconds=0, jobless_seconds=0)
+    cell = failed(report.task.name, 5, counted_at="nginx")
+    evicted = replace(cell, position=CellPosition("nginx", None, FaultKind.EVICTION))
+    assert "reached no pod" in render_suite_run(view_of([evicted]), "html", [report])

@@ -5,7 +5,20 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.experiments.cells import CellFinding, CellOutcome, Harm, MatrixCell, RestartEffect
+from raftchaos.common.verdict import Verdict
+from raftchaos.experiments.cells import (
+    CellFinding,
+    CellOutcome,
+    CellPosition,
+    FaultKind,
+    Harm,
+    MatrixCell,
+    RestartEffect,
+)
+from raftchaos.experiments.reasons.explanation import Explanation
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult, Suspect
+from raftchaos.experiments.statuses import TaskStatus
+from raftchaos.suites.judging.judged_cell import Grounds, ObservedCause
 from raftchaos.suites.report.cell_text import with_words
 from tests.support.report.suite_runs import NOW_MS, failed, recovered, view_of
 
@@ -56,3 +69,27 @@ def test_only_a_service_that_may_still_be_broken_is_to_be_restarted(cells: list[
 def test_a_cell_of_an_earlier_release_keeps_the_advice_that_it_has_stored() -> None:
     (weakness,) = view_of([with_words(replace(BROKEN, advice="Handle the error."), None)]).summary.weaknesses
     assert weakness.fix == "Handle the error."
+
+
+@pytest.mark.parametrize(
+    ("suspect", "setting"),
+    [
+        (Suspect.ONE_REPLICA, "replicas: 2"),
+        (Suspect.STOPS_FIRST, "maxSurge"),
+        (Suspect.NO_READINESS_PROBE, "readinessProbe"),
+        (Suspect.NO_PRE_STOP, "preStop"),
+    ],
+)
+def test_replaced_pods_get_one_fix_and_the_rest_is_folded(suspect: Suspect, setting: str) -> None:
+    finding = ServiceFinding("probe", ServiceResult.DEGRADED, ServiceCause.CHECKS_LOST)
+    grounds = Grounds(
+        status=TaskStatus.COMPLETED,
+        verdict=Verdict.FAILED,
+        explanation=Explanation.of(None, finding),
+        cause=ObservedCause(finding, suspect, has_audit=False),
+    )
+    cell = replace(failed("a-b-slow", 1), position=CellPosition("a", None, FaultKind.ROLLOUT))
+    (weakness,) = view_of([with_words(cell, grounds)]).summary.weaknesses
+    steps = ("replicas: 2", "maxSurge", "readinessProbe", "preStop", "accept")
+    assert [step for step in steps if step in weakness.fix] == [setting]
+    assert "".join((weakness.fix, *weakness.other_causes)).count("preStop") == 1

@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.client.messages.suites import OtherExperiment
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell
 from raftchaos.experiments.reasons.assertions import DefectiveWrites, WritesVerified
@@ -13,7 +14,7 @@ from raftchaos.suites.judging.judged_cell import Grounds
 from raftchaos.suites.report import weakness_text
 from raftchaos.suites.report.cell_text import with_words
 from tests.support.report.broken_systems import BUILD_RUN
-from tests.support.report.suite_runs import HAD_FAILED, cell, failed, recovered, view_of
+from tests.support.report.suite_runs import HAD_FAILED, HAD_PASSED, cell, failed, recovered, view_of
 
 
 def test_a_weakness_says_what_was_done_and_what_the_users_met() -> None:
@@ -57,6 +58,10 @@ def test_each_event_has_its_own_words(fault: FaultKind) -> None:
             [recovered("a-b-slow"), cell("a-b-down", CellOutcome.UNKNOWN, Verdict.INCONCLUSIVE)],
             "No weakness was found, but 1 of 2 tests has no result.",
         ),
+        (
+            [recovered("a-b-slow"), recovered("a-b-down", is_carried_over=True)],
+            "No weakness was found, but 1 of 2 results is from before this run.",
+        ),
         ([failed("a-b-slow", 1, acceptance="later")], "No weakness was found besides the accepted ones."),
         (
             [failed("a-b-slow", 1), recovered("a-c-slow", earlier=HAD_FAILED)],
@@ -76,3 +81,25 @@ def test_the_headline_names_the_worst_weakness_and_the_changes(cells: list[Matri
 def test_a_run_that_no_longer_has_its_failed_cell_does_not_claim_to_be_without_a_weakness() -> None:
     view = view_of([recovered("a-b-slow")], counts=SuiteCounts(passed=1, failed=1))
     assert view.summary.headline == "1 of 2 tests passed (50\xa0%). 1 failed."
+
+
+@pytest.mark.parametrize("exit_code", [None, 4])
+def test_an_experiment_without_a_cell_and_without_a_result_has_not_passed(exit_code: int | None) -> None:
+    other = OtherExperiment(experiment="disk", task=None, exit_code=exit_code, error=None)
+    view = view_of([recovered("a-b-slow")], other_experiments=(other,))
+    assert view.summary.headline == "No weakness was found, but 1 of 2 tests has no result."
+
+
+def test_a_run_without_cells_names_its_failed_experiment() -> None:
+    other = OtherExperiment(experiment="disk", task="disk-1", exit_code=1, error=None)
+    assert view_of([], other_experiments=(other,)).summary.headline == "The system has failed disk."
+
+
+def test_an_accepted_failure_is_not_new() -> None:
+    summary = view_of([failed("a-b-slow", 1, acceptance="later", earlier=HAD_PASSED)]).summary
+    assert (summary.weaknesses[0].is_new, summary.failures[0].is_new) == (False, False)
+
+
+def test_a_rollout_that_has_cost_no_request_does_not_claim_so() -> None:
+    result = replace(failed("a-b-slow", 0), position=CellPosition("a", None, FaultKind.ROLLOUT))
+    assert weakness_text.title(result) == "a fails its checks during a rollout of a"

@@ -5,7 +5,16 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from raftchaos.experiments.cells import CellFinding, CellOutcome, Harm, MatrixCell, WeaknessCause
+from raftchaos.experiments.cells import (
+    AuditCounts,
+    CellFinding,
+    CellOutcome,
+    CellPosition,
+    FaultKind,
+    Harm,
+    MatrixCell,
+    WeaknessCause,
+)
 from raftchaos.experiments.reasons.service import PodFinding, ServiceCause, ServiceFinding, ServiceResult, Suspect
 from raftchaos.probes.results.pod_incidents import IncidentKind, PodIncident
 from raftchaos.suites.judging.judged_cell import ObservedCause
@@ -78,3 +87,22 @@ def test_a_suspect_or_an_incident_outweighs_the_symptom() -> None:
     assert seen_cause(ObservedCause(failing, None, has_audit=False)) is None
     assert seen_cause(ObservedCause(failing, Suspect.RETRY_STORM, has_audit=False)) is WeaknessCause.OTHER
     assert seen_cause(ObservedCause(killed, None, has_audit=False)) is WeaknessCause.LIVENESS_PROBE
+
+
+def test_lost_and_repeated_jobs_need_different_fixes() -> None:
+    lost = AuditCounts(accepted=9, lost=1, duplicated=0, reordered=0)
+    audits = {"a-b-down": lost, "a-c-down": replace(lost, lost=0, duplicated=1)}
+    cells = [failed(name, 1, finding=CellFinding.LOST_WRITES, audit=audit) for name, audit in audits.items()]
+    assert [names for _, names in groups(*cells)] == [["a-b-down"], ["a-c-down"]]
+
+
+def test_a_caller_has_a_weakness_for_each_service_to_which_it_does_not_reconnect() -> None:
+    fields = STUCK | {"finding": CellFinding.STAYED_BROKEN, "blamed_caller": "web"}
+    cells = [failed(name, 1, **fields) for name in ("a-x-down", "a-y-down", "b-x-down")]
+    assert [names for _, names in groups(*cells)] == [["a-x-down", "a-y-down"], ["b-x-down"]]
+
+
+def test_a_cut_off_instance_does_not_share_the_cause_of_replaced_pods() -> None:
+    faults = (FaultKind.DOWN, FaultKind.EVICTION, FaultKind.ROLLOUT)
+    cells = [replace(failed(f"a-own-{fault}", 1), position=CellPosition("a", None, fault)) for fault in faults]
+    assert [names for _, names in groups(*cells)] == [["a-own-down"], ["a-own-eviction", "a-own-rollout"]]
