@@ -58,7 +58,7 @@ export function SavedSuite({ name, status }) {
 
 function toneOfMatrix(counts, cells) {
   if (counts.failed) return "bad";
-  const hasGaps = counts.couldNotTell || counts.notRun || counts.outdated || counts.untested;
+  const hasGaps = counts.couldNotTell || counts.notRun || counts.outdated || counts.gone || counts.untested;
   return hasGaps || !counts.passed || cells.some(isWeaker) ? "doubt" : "good";
 }
 

@@ -12,6 +12,9 @@ import { DownloadButton, SuiteRunBadge } from "./suite-run.jsx";
 // The page of a run links to the earlier ones of its suite.
 const MAX_LISTED_RUNS = 5;
 
+// The counts of a run that is unfinished, or has tested nothing, include the results of earlier runs.
+const finalCounts = ({ exitCode, counts }) => (exitCode === null || counts.refreshed === 0 ? null : counts);
+
 export function Suites() {
   const { data, problem } = useQuery("/suites");
   const runs = useQuery("/suite-runs").data?.runs ?? [];
@@ -51,9 +54,9 @@ export function Suites() {
               ["Started", (run) => <a href={suiteRunAddress(run.id)}>{formatDate(run.submittedMs)}</a>],
               ["Suite", (run) => run.suite],
               ["Result", (run) => <SuiteRunBadge run={run} />],
-              ["Passed", (run) => run.counts.passed],
-              ["Failed", (run) => run.counts.failed],
-              ["Newly failed", (run) => run.counts.newlyFailed || "–"],
+              ["Passed", (run) => finalCounts(run)?.passed ?? "–"],
+              ["Failed", (run) => finalCounts(run)?.failed ?? "–"],
+              ["Newly failed", (run) => finalCounts(run)?.newlyFailed || "–"],
               ["Untested", (run) => run.counts.untested || "–"],
               ["Report", (run) => <DownloadButton run={run} />],
             ]}
