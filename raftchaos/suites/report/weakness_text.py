@@ -86,6 +86,7 @@ _HARM_EVIDENCE: Final = {
     Harm.OTHER: "the service broke a condition of its test",
 }
 """The evidence for failures whose grounds the cluster no longer has."""
+_CURES: Final = (RestartEffect.CURED, RestartEffect.WORK_RETURNED)
 _HARMS_THAT_OUTLAST_THE_FAULT: Final = (Harm.STAYED_BROKEN, Harm.RECOVERED_LATE, Harm.LEAKED, Harm.LOST_WRITES)
 
 
@@ -211,7 +212,7 @@ def _requests(cell: MatrixCell, count: int) -> str:
 
 def _describe_end(cell: MatrixCell) -> str | None:
     service = cell.blamed_service
-    if cell.restart_effect in (RestartEffect.CURED, RestartEffect.WORK_RETURNED):
+    if cell.restart_effect in _CURES:
         return f"{service} worked again only after a restart."
     if cell.restart_effect is RestartEffect.STILL_HARMED:
         return f"A restart of {service} did not help."
@@ -234,5 +235,6 @@ def describe_evidence(cell: MatrixCell) -> str:
         return sentence
     tested = cell.position.service
     relation = f"on which {tested} depends" if cell.blames_dependency else f"which depends on {tested}"
-    blame = f"The broken service was {cell.blamed_instead}, {relation}."
+    is_proven = cell.restart_effect in _CURES
+    blame = f"{'The broken service was' if is_proven else 'The evidence points to'} {cell.blamed_instead}, {relation}."
     return f"{sentence} {on_one_line(blame)}"

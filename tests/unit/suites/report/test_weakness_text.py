@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from raftchaos.client.messages.suites import OtherExperiment
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell
+from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell, RestartEffect
 from raftchaos.experiments.reasons.assertions import DefectiveWrites, WritesVerified
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.statuses import TaskStatus
@@ -103,3 +103,18 @@ def test_an_accepted_failure_is_not_new() -> None:
 def test_a_rollout_that_has_cost_no_request_does_not_claim_so() -> None:
     result = replace(failed("a-b-slow", 0), position=CellPosition("a", None, FaultKind.ROLLOUT))
     assert weakness_text.title(result) == "a fails its checks during a rollout of a"
+
+
+@pytest.mark.parametrize(
+    ("effect", "words"),
+    [
+        (RestartEffect.CURED, "The broken service was web"),
+        (RestartEffect.STILL_HARMED, "The evidence points to web"),
+        (None, "The evidence points to web"),
+    ],
+)
+def test_only_a_restart_that_has_helped_proves_which_service_was_broken(
+    effect: RestartEffect | None, words: str
+) -> None:
+    result = failed("a-b-down", 1, finding=CellFinding.STAYED_BROKEN, blamed_instead="web", restart_effect=effect)
+    assert words in weakness_text.describe_evidence(result)

@@ -97,7 +97,7 @@ def test_lost_and_repeated_jobs_need_different_fixes() -> None:
 
 
 def test_a_caller_has_a_weakness_for_each_service_to_which_it_does_not_reconnect() -> None:
-    fields = STUCK | {"finding": CellFinding.STAYED_BROKEN, "blamed_caller": "web"}
+    fields = STUCK | {"finding": CellFinding.STAYED_BROKEN, "blamed_instead": "web"}
     cells = [failed(name, 1, **fields) for name in ("a-x-down", "a-y-down", "b-x-down")]
     assert [names for _, names in groups(*cells)] == [["a-x-down", "a-y-down"], ["b-x-down"]]
 
