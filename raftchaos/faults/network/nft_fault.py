@@ -35,7 +35,7 @@ from raftchaos.faults.network.kubelet_exemption import KubeletExemption, find_ex
 from raftchaos.faults.parameters.network_parameters import NamespaceParameters, NetworkParameters, port_range
 from raftchaos.faults.requirements import capabilities
 from raftchaos.faults.results import counters
-from raftchaos.faults.rules import ruleset, selection_rules
+from raftchaos.faults.rules import exemptions, ruleset, selection_rules
 from raftchaos.faults.rules.ruleset import Network, PacketAction, PacketMatch
 from raftchaos.faults.selection import host_resolver, target_resolver
 from raftchaos.faults.selection.follower import Follower
@@ -396,10 +396,7 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
             injection.host_watcher = host_resolver.HostWatcher(host_names, networks, add_addresses)
 
     async def _spare_sidecar_and_kubelet(
-        self,
-        injection: NetworkInjection,
-        packet_match: PacketMatch,
-        cluster: Sequence[tuple[self_isolation_check.Address, int]],
+        self, injection: NetworkInjection, packet_match: PacketMatch, cluster: Sequence[exemptions.Endpoint]
     ) -> PacketMatch:
         """Return the match without the calls to a sidecar and the kubelet's probes, and start to tag those."""
         location = injection.location
