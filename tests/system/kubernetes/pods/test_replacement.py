@@ -23,7 +23,7 @@ import http.server, os, signal, time
 signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
 class Handler(http.server.BaseHTTPRequestHandler):
     def do_GET(self):
-        time.sleep(0.5)
+        time.sleep(1.5)
         self.send_response(204)
         self.end_headers()
     def log_message(self, *_):
