@@ -10,7 +10,6 @@ PRE_STOP: Final = "lifecycle: {preStop: {sleep: {seconds: 5}}}"
 REPLICAS: Final = "replicas: 2"
 BUDGET: Final = "maxUnavailable: 1"
 SURGE: Final = "strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}"
-READINESS_PROBE: Final = "readinessProbe: {tcpSocket: {port: PORT}, periodSeconds: 2}"
 
 _ACCEPTANCE: Final = "If this loss is acceptable, accept the failure."
 _ALSO_PRE_STOP: Final = f"The container also needs `{PRE_STOP}`, if it has no such hook."
@@ -24,14 +23,14 @@ REPLACEMENT_FIXES: Final[Mapping[Suspect, str]] = {
         f"{_ACCEPTANCE}"
     ),
     Suspect.STOPS_FIRST: f"The old pods stop before a new one is ready. Give the Deployment `{SURGE}`.",
-    Suspect.NO_READINESS_PROBE: f"A new pod gets requests before it listens. Give its container `{READINESS_PROBE}`.",
+    Suspect.NO_READINESS_PROBE: "The container lacks a `readinessProbe`, so it may get requests before it listens.",
     Suspect.NO_PRE_STOP: (
         "A pod is told to stop while requests are still sent to it. Let it go on until they have ended: give its "
         f"container `{PRE_STOP}`, and keep `terminationGracePeriodSeconds` above that."
     ),
     Suspect.ABRUPT_END: (
-        "The preStop hook is not enough. At SIGTERM, the program has to finish its requests and close its idle "
-        "connections. Make the hook outlast the longest request, and `terminationGracePeriodSeconds` the hook."
+        "Requests fail in spite of the preStop hook. It has to outlast the longest request, and does not move the "
+        "clients that keep a connection. Check whether the program finishes their requests at SIGTERM."
     ),
 }
 """The one change that a report's card shows."""
