@@ -86,7 +86,17 @@ SCAN_RULES: Final[dict[str, Rule]] = {
     "allow-host": NotKept.CONSENT,
     "allow-traffic": NotKept.CONSENT,
 }
-_ONE_TIME: Final = ("service", "all", "force", "password-stdin", "docker-host", "peer", "insecure", "output")
+_ONE_TIME: Final = (
+    "service",
+    "all",
+    "force",
+    "password-stdin",
+    "docker-host",
+    "peer",
+    "namespace",
+    "insecure",
+    "output",
+)
 RULES: Final = APPLICATION_RULES | SERVICE_RULES | SCAN_RULES | dict.fromkeys(_ONE_TIME, NotKept.ONE_TIME)
 
 ALL_SERVICES: Final = "(all services)"

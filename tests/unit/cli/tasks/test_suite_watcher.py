@@ -24,11 +24,11 @@ async def test_stored_reports_come_in_one_compressed_response_and_without_analyt
     sizes: list[tuple[int, int]] = []
     send, decompress = transport.Transport._send, transport._decompress
 
-    async def note_request(self: transport.Transport, address: str, request: Any, timeout: float) -> Any:
+    async def note_request(self: transport.Transport, address: str, passage: Any, request: Any, timeout: float) -> Any:
         if "/suite-runs/" in request.path and not has_whole_report:
             raise NotFound("an earlier release has no such path")
         requests.append(request)
-        return await send(self, address, request, timeout)
+        return await send(self, address, passage, request, timeout)
 
     def note_sizes(address: str, data: bytes, max_bytes: int) -> bytes:
         body = decompress(address, data, max_bytes)

@@ -6,7 +6,15 @@ from msgspec.structs import replace
 
 from raftchaos.cluster.state.cells import MAX_JUDGED_CELL_BYTES
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import CellFinding, CellJudgment, CellOutcome, CellPosition, FaultKind, MatrixCell
+from raftchaos.experiments.cells import (
+    CellFinding,
+    CellJudgment,
+    CellOutcome,
+    CellPosition,
+    FaultKind,
+    MatrixCell,
+    WeaknessCause,
+)
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult
 from raftchaos.experiments.statuses import ReasonCategory, TaskStatus
@@ -59,7 +67,7 @@ def test_a_cell_that_is_too_large_keeps_its_result() -> None:
 
 def test_a_cell_of_0_5_0_keeps_its_sentences() -> None:
     old_cell = MatrixCell(**msgspec.structs.asdict(JUDGMENT), explanation="it hung", advice="Set a timeout.")
-    assert worded_cell(decode_cell(msgspec.json.encode(old_cell))) == old_cell
+    assert worded_cell(decode_cell(msgspec.json.encode(old_cell))) == replace(old_cell, cause=WeaknessCause.OTHER)
 
 
 @pytest.mark.parametrize("encoded", [None, b"", b"{}", b"\x81\xa3new\x01"])

@@ -170,7 +170,7 @@ def test_the_cell_of_stopped_jobs_has_stayed_broken() -> None:
     )
     (reported,) = report.diagnoses
     assert reported.diagnosis == JobsStopped("jobs", ("web",), pytest.approx(110, abs=3), pytest.approx(100, abs=2))
-    assert "restart the consumers" in reported.advice
+    assert "the loop that takes jobs or messages start again" in reported.advice
 
 
 def test_the_next_fault_waits_until_jobs_finish_again() -> None:

@@ -701,9 +701,11 @@ def test_a_hanging_call_is_told_from_a_service_that_is_down() -> None:
 
 @pytest.mark.parametrize("suspect", [None, Suspect.UNACKNOWLEDGED_DATA])
 @pytest.mark.parametrize(("name", "is_postgresql"), [("postgresql", True), ("db:5432", True), ("10.0.0.2:9000", False)])
-def test_libpq_is_named_only_for_postgresql(suspect: Suspect | None, name: str, is_postgresql: bool) -> None:
+def test_libpq_is_named_only_for_data_that_postgresql_has_not_acknowledged(
+    suspect: Suspect | None, name: str, is_postgresql: bool
+) -> None:
     finding = ServiceFinding("shop", ServiceResult.NOT_RECOVERED, Cause.KEPT_DEAD_CONNECTIONS, dependency=name)
-    assert ("libpq" in str(advise_on_finding(finding, suspect))) == is_postgresql
+    assert ("libpq" in str(advise_on_finding(finding, suspect))) == (is_postgresql and suspect is not None)
 
 
 def test_a_restart_is_counted_whatever_the_cause_is() -> None:
@@ -909,7 +911,8 @@ def test_every_finding_has_words_and_fits_into_the_log(cause: Cause) -> None:
         name, ServiceResult.NOT_RECOVERED, cause, is_failure=True, step=name, subject=name, dependency=name, **numbers
     )
     assert describe_finding(finding).isprintable()
-    assert advise_on_finding(finding) or cause in (Cause.REQUESTS_WELL, Cause.WORK_RESUMED, Cause.WELL_AFTER_RESTART)
+    good_news = (Cause.REQUESTS_WELL, Cause.WORK_RESUMED, Cause.WELL_AFTER_RESTART, Cause.NO_REQUEST_LOST)
+    assert advise_on_finding(finding) or cause in good_news
     assert len(pack(finding)) <= limits.MAX_SERVICE_REASON_BYTES
     names = dict.fromkeys(("step", "subject", "dependency", "service"), name[:MAX_WATCHER_NAME_BYTES])
     of_watcher = WatcherFinding(**{**msgspec.structs.asdict(finding), **names})
