@@ -223,7 +223,7 @@ def begin_suite_run(transaction: Transaction, command: commands.BeginSuiteRun) -
     run = transaction.suite_runs.get(command.id)
     if run is None:
         return run_not_found(command.id)
-    older_ids = set(takewhile(lambda other_id: other_id != run.id, transaction.suite_runs))
+    older_ids = set(takewhile(lambda other_id: other_id != command.id, transaction.suite_runs))
     if run.status is not SuiteRunStatus.PENDING or not older_ids.issubset(command.independent_runs):
         return results.refuse(results.CONFLICT, f"the run {run.id} is {run.status}, or it is not its turn")
     if command.revision != run.revision:

@@ -55,7 +55,7 @@ class _Flow(NamedTuple):
     """Requests without a known path that may all be those of one check."""
 
     port: int | None
-    count: float
+    requests: float
     is_on_kept_connections: bool = False
     """Whether the count leaves out the new connections, whose requests may share a packet with the handshake."""
 
@@ -88,8 +88,8 @@ def reaches(check: CheckSeries, all_checks: Sequence[CheckSeries], seconds: Sequ
         if flow.is_on_kept_connections and check.probe.parameters.get("alternate"):
             amounts += [amount / 2 for amount in amounts]
         for amount in amounts:
-            is_explained = flow.port == address.port or flow.count <= amount + _tolerance(amount)
-            if amount >= _MIN_REQUESTS_FOR_PACE and _keeps_up(flow.count, amount) and is_explained:
+            is_explained = flow.port == address.port or flow.requests <= amount + _tolerance(amount)
+            if amount >= _MIN_REQUESTS_FOR_PACE and _keeps_up(flow.requests, amount) and is_explained:
                 return True
     return False
 
