@@ -34,7 +34,6 @@ _TIME_MARGIN: Final = 1.1
 """The factor by which the advised `--max-duration` exceeds the estimate, since findings must also be confirmed."""
 _MIN_SECONDS_IN_MINUTES: Final = 600
 """The shortest advice that is rounded up to minutes. That adds at most a tenth."""
-_SECONDS_STEP: Final = 5
 _ACCEPT: Final = "add --accepted FILE --update-accepted"
 _REMEDIES: Final[dict[str, str]] = {
     Gap.CANCELLED: "scan again, and let it finish",
@@ -77,7 +76,7 @@ def advise_on_time(result: ScanResult) -> str:
     # Another scan starts from the beginning, so the time that this one lacks would be of no use to the reader.
     seconds = _TIME_MARGIN * (result.duration_seconds + result.missing_seconds)
     if seconds < _MIN_SECONDS_IN_MINUTES:
-        duration = f"{_SECONDS_STEP * math.ceil(seconds / _SECONDS_STEP)}s"
+        duration = f"{math.ceil(seconds)}s"
     else:
         duration = f"{math.ceil(seconds / 60)}m"
     return f"scan again with --max-duration={duration}{' (a rough guess)' if _is_estimate_rough(result) else ''}"
