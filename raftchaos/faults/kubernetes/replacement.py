@@ -7,6 +7,7 @@ lacks, from which a verdict derives its advice.
 
 import asyncio
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass, field
 from typing import Final
@@ -124,7 +125,7 @@ def _uids(pods: Collection[Json]) -> set[str]:
     return {pod["metadata"]["uid"] for pod in pods}
 
 
-class PodReplacement[P: ReplacementParameters](CatalogFault[P]):
+class PodReplacement[P: ReplacementParameters](CatalogFault[P], ABC):
     """A one-shot fault that has pods replaced. A subclass says which, and makes the request."""
 
     def __init__(self, catalog: FaultType, parameters: type[P], host: Host) -> None:
@@ -132,13 +133,13 @@ class PodReplacement[P: ReplacementParameters](CatalogFault[P]):
         self._planned: TargetCache[Replacement] = TargetCache()
         self._replacements: dict[tuple[str, str], Replacement] = {}
 
+    @abstractmethod
     def plan(self, server: Kubernetes, pod: Pod, workload: Workload, node: NodeContext) -> tuple[str, Replacement]:
         """Return the target for a selected pod, and what is to happen to it. The call blocks, and raises `Refused`."""
-        raise NotImplementedError
 
+    @abstractmethod
     async def request(self, key: str, target: str, replacement: Replacement) -> None:
         """Ask Kubernetes for the replacement. Raises `ApiServerFailed`."""
-        raise NotImplementedError
 
     def unsupported_reason(self) -> str | None:
         """Return why the fault is unavailable, or None. Only a peer on a Kubernetes node has the rights for it."""
