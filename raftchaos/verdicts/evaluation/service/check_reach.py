@@ -4,8 +4,9 @@ An address does not tell, since a Service, a NodePort or an ingress may lie in b
 to account for the check's requests:
 
 - If its requests can be read, a route must fit the check's path and the size of its responses, and be as busy.
-- If they cannot, as under TLS, the check's requests are messages of one size. On the port that the check calls, there
-  must be as many, as in `unread_clients`. On any other port, there must also be no more.
+- If they cannot, as under TLS, the check's requests are messages of one size. There must be as many, and no more.
+  Other clients may add to them only if the check calls that port by the service's own name in Kubernetes. The number
+  of a port alone proves nothing, since most servers with TLS share one.
 """
 
 from collections import defaultdict
@@ -60,7 +61,9 @@ class _Flow(NamedTuple):
     """Whether the count leaves out the new connections, whose requests may share a packet with the handshake."""
 
 
-def reaches(check: CheckSeries, all_checks: Sequence[CheckSeries], seconds: Sequence[Second], start_ms: int) -> bool:
+def reaches(
+    check: CheckSeries, all_checks: Sequence[CheckSeries], service: str, seconds: Sequence[Second], start_ms: int
+) -> bool:
     """Return whether the records of all instances of a service show a check's requests before `start_ms`."""
     seconds = [second for second in seconds if not second.activity.is_from_earlier_task]
     period = _common_period(check, seconds, start_ms)
@@ -81,6 +84,7 @@ def reaches(check: CheckSeries, all_checks: Sequence[CheckSeries], seconds: Sequ
                 return True
 
     address = address_of(check.probe)
+    is_named = _is_name_of(service, address.host)
     # The requests of several checks of one server may be of one size.
     similar_checks = sum(address_of(each.probe) == address for each in all_checks)
     for flow in flows:
@@ -88,10 +92,16 @@ def reaches(check: CheckSeries, all_checks: Sequence[CheckSeries], seconds: Sequ
         if flow.is_on_kept_connections and check.probe.parameters.get("alternate"):
             amounts += [amount / 2 for amount in amounts]
         for amount in amounts:
-            is_explained = flow.port == address.port or flow.requests <= amount + _tolerance(amount)
+            is_explained = (is_named and flow.port == address.port) or flow.requests <= amount + _tolerance(amount)
             if amount >= _MIN_REQUESTS_FOR_PACE and _keeps_up(flow.requests, amount) and is_explained:
                 return True
     return False
+
+
+def _is_name_of(service: str, host: str | None) -> bool:
+    """Return whether a host is NAME.NAMESPACE, with or without the cluster's domain, for the service NAMESPACE/NAME."""
+    namespace, _, name = service.partition("/")
+    return (host or "").split(".")[:3] in ([name, namespace], [name, namespace, "svc"])
 
 
 def _common_period(check: CheckSeries, seconds: Sequence[Second], start_ms: int) -> _Period:

@@ -9,6 +9,8 @@ outside of it:
 - The calls of a direct caller count unless they are made for requests that can be read. Those show what the users got
   after any retry or fallback.
 - The requests that the old pods cut off count unless such a caller may have repeated them. They never support a pass.
+
+A loss may hide among failures that are usual. So a witness supports a pass only if none of its requests has failed.
 """
 
 from collections import defaultdict
@@ -84,6 +86,11 @@ class _Testimony(NamedTuple):
     duration_ms: int
     """The time from the first loss to the last."""
 
+    @property
+    def failed(self) -> int:
+        """All failures, including the usual ones."""
+        return self.total - self.answered
+
 
 _CAUSES_OF_LOSS: Final = {
     _Kind.CHECKS: ServiceCause.CHECKS_LOST,
@@ -102,8 +109,9 @@ def judge_replacement(seen: Observations, start_ms: int, end_ms: int, until_ms: 
     direct_callers = [caller for caller in seen.callers if caller.is_direct]
     calls = {caller.name: hear(_Kind.CALLS, caller.name, _call_counts(caller.seconds)) for caller in direct_callers}
     readable = {caller.name for caller in direct_callers if _calls_for_requests(between(caller.seconds, 0, start_ms))}
+    requests = [hear(_Kind.REQUESTS, caller.name, _request_counts(caller.seconds, start_ms)) for caller in seen.callers]
     testimonies = [
-        *(hear(_Kind.REQUESTS, caller.name, _request_counts(caller.seconds, start_ms)) for caller in seen.callers),
+        *requests,
         *checks,
         *(testimony for name, testimony in calls.items() if name not in readable),
     ]
@@ -124,11 +132,16 @@ def judge_replacement(seen: Observations, start_ms: int, end_ms: int, until_ms: 
     has_clients = any(count.total for count in own_requests)
     reaching = list(calls.values())
     for check, testimony in zip(seen.checks, checks, strict=True):
-        if has_clients and reaches(check, seen.checks, seen.own_seconds, start_ms):
+        if has_clients and reaches(check, seen.checks, seen.service, seen.own_seconds, start_ms):
             reaching.append(testimony)
-    busiest = max(reaching, key=lambda testimony: testimony.answered, default=None)
-    if busiest is not None and busiest.answered >= _MIN_REQUESTS:
-        return Evidence(ServiceCause.NO_REQUEST_LOST, busiest.name, total=busiest.total)
+    witnesses = [testimony for testimony in reaching if testimony.answered >= _MIN_REQUESTS]
+    witnesses.sort(key=lambda testimony: testimony.answered, reverse=True)
+    unharmed_callers = readable.intersection(testimony.name for testimony in requests if not testimony.failed)
+    for witness in witnesses:
+        if not witness.failed or (witness.kind is _Kind.CALLS and witness.name in unharmed_callers):
+            return Evidence(ServiceCause.NO_REQUEST_LOST, witness.name, total=witness.total)
+    if witnesses:
+        return Evidence(ServiceCause.LOSSES_MAY_BE_USUAL, witnesses[0].name, witnesses[0].failed, witnesses[0].total)
     if not has_clients and seen.last_job_done_ms > end_ms:
         return Evidence(ServiceCause.WORK_RESUMED)
     return Evidence(ServiceCause.NO_WITNESS)

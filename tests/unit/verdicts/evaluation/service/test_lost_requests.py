@@ -35,7 +35,7 @@ def checks(*failed_at_ms: int, url: str = "http://web/cart", **parameters: Any) 
 
 def judge(caller: list[Second] | None = None, **changes: Any) -> Evidence:
     callers = [] if caller is None else [WatchedCaller("front", True, caller)]
-    seen = Observations("web", seconds(WEB), callers, [])._replace(**changes)
+    seen = Observations("shop/web", seconds(WEB), callers, [])._replace(**changes)
     return judge_replacement(seen, START_MS, END_MS, UNTIL_MS)
 
 
@@ -76,7 +76,12 @@ def test_a_failure_long_after_the_replacement_is_not_its_doing() -> None:
 
 @pytest.mark.parametrize(
     ("failures_during", "cause"),
-    [(1, ServiceCause.NO_REQUEST_LOST), (7, ServiceCause.LOSSES_MAY_BE_USUAL), (20, ServiceCause.CHECKS_LOST)],
+    [
+        (0, ServiceCause.NO_REQUEST_LOST),
+        (1, ServiceCause.LOSSES_MAY_BE_USUAL),
+        (7, ServiceCause.LOSSES_MAY_BE_USUAL),
+        (20, ServiceCause.CHECKS_LOST),
+    ],
 )
 def test_failures_that_occurred_before_have_to_become_more(failures_during: int, cause: ServiceCause) -> None:
     during = range(31_000, 31_000 + 200 * failures_during, 200)
@@ -88,6 +93,14 @@ def test_the_usual_errors_of_one_route_do_not_excuse_another() -> None:
     usual = replace(FRONT, routes=(page(), noisy))
     evidence = judge(seconds(usual, s33=replace(FRONT, routes=(page(good=1, server_errors=1), noisy))))
     assert (evidence.cause, evidence.count) == (ServiceCause.REQUESTS_LOST, 1)
+
+
+def test_usual_errors_leave_a_pass_to_the_witnesses_without_any() -> None:
+    noisy = replace(FRONT, routes=(page(good=1, server_errors=1),))
+    assert judge(seconds(noisy)).cause is ServiceCause.NO_REQUEST_LOST
+    losing = seconds(noisy, s33=replace(noisy, links=(link(answered_calls=1, lost_calls=1),)))
+    assert judge(losing) == Evidence(ServiceCause.LOSSES_MAY_BE_USUAL, "front", count=1, total=32)
+    assert judge(seconds(LOSING_CLIENT), checks=checks()).subject == "page"
 
 
 def test_the_old_pods_can_show_a_loss_but_not_its_absence() -> None:
@@ -139,7 +152,9 @@ CHECKED = (150,) * 5
         (activity(page("GET /cart", good=2)), "http://other/cart"),
         (activity(page("GET /", good=50, body_sizes=((size_class(20), 50),))), "http://other/"),
         (under_tls(*BROWSERS), "https://other/"),
-        (under_tls(150, 150), "https://other:8443/"),
+        (under_tls(150, 150), "https://web.shop:8443/"),
+        (under_tls(*BROWSERS), "https://other.shop:8443/"),
+        (under_tls(*BROWSERS), "https://web.shop.example:8443/"),
     ],
 )
 def test_a_check_that_goes_elsewhere_supports_no_pass(own: ServiceActivity, url: str) -> None:
@@ -156,7 +171,8 @@ def test_a_check_that_goes_elsewhere_supports_no_pass(own: ServiceActivity, url:
         (under_tls(*CHECKED), "https://front.shop/"),
         (under_tls(*CHECKED, *BROWSERS), "https://192.0.2.1:30443/"),
         (under_tls(*CHECKED, *BROWSERS), "https://shop.example/"),
-        (under_tls(*CHECKED * 4), "https://front.shop:8443/"),
+        (under_tls(*CHECKED * 4), "https://web.shop:8443/"),
+        (under_tls(*CHECKED * 4), "https://web.shop.svc.cluster.local:8443/"),
     ],
 )
 def test_a_check_that_shows_in_the_traffic_of_the_service_supports_a_pass(own: ServiceActivity, url: str) -> None:

@@ -51,7 +51,7 @@ def can_evict(monkeypatch: pytest.MonkeyPatch) -> None:
     [
         (CALLING, CALLING, ("passed", ServiceCause.NO_REQUEST_LOST)),
         (CALLING, LOSING, ("failed", ServiceCause.CALLS_LOST)),
-        (LOSING, LOSING, ("passed", ServiceCause.NO_REQUEST_LOST)),
+        (LOSING, LOSING, ("inconclusive", ServiceCause.LOSSES_MAY_BE_USUAL)),
         (activity(), activity(), ("inconclusive", ServiceCause.NO_WITNESS)),
     ],
 )
