@@ -72,6 +72,8 @@ class SeenService(Record, frozen=True, omit_defaults=True):
     """The lowest TCP ports on which it listens."""
     unix_sockets: tuple[str, ...] = ()
     """The paths of some Unix sockets that it was seen to serve or to be connected to, unless it runs in pods."""
+    server_program: str | None = None
+    """The program that listens on all of its ports, such as nginx, or None unless there is exactly one."""
 
 
 SeenServices = Mapping[str, SeenService]

@@ -63,6 +63,7 @@ class ServiceProcess:
     namespace: int
     cgroups: CgroupMembership
     service: ServiceName
+    program: str
     product: str | None
     """The well-known server that the program is."""
     is_peer: bool
@@ -154,6 +155,7 @@ class NodeReader:
             namespace=namespace,
             cgroups=cgroups,
             service=self.name(program, cgroups),
+            program=program,
             product=PRODUCTS_BY_POOLER.get(program)
             or service_for_server([program.lower(), process_name.lower()], argv),
             is_peer=program == OWN_SERVICE and "peer" in argv,
@@ -267,7 +269,12 @@ def _group_into_services(namespace: NamespaceSnapshot, starters: Mapping[int, in
             listeners_by_name[owner.service.name].add(ServiceListener(address, owner.product))
             listening_pids.add(owner.pid)
     return [
-        _describe_service(processes, listeners_by_name[name], _group_by_starter(processes, starters, listening_pids))
+        _describe_service(
+            processes,
+            listeners_by_name[name],
+            _group_by_starter(processes, starters, listening_pids),
+            {process.program for process in processes if process.pid in listening_pids},
+        )
         for name, processes in processes_by_name.items()
     ]
 
@@ -290,7 +297,10 @@ def _group_by_starter(
 
 
 def _describe_service(
-    processes: Sequence[ServiceProcess], listeners: Iterable[ServiceListener], programs: tuple[RelatedProcesses, ...]
+    processes: Sequence[ServiceProcess],
+    listeners: Iterable[ServiceListener],
+    programs: tuple[RelatedProcesses, ...],
+    server_programs: set[str],
 ) -> LocalService:
     # A unit or a container keeps its aliases even if a program has the same name.
     first = min(processes, key=lambda process: process.service.kind is ServiceKind.PROGRAM)
@@ -308,6 +318,7 @@ def _describe_service(
         pod_uid=first.cgroups.pod_uid,
         listeners=tuple(sorted(listeners, key=lambda listener: listener.address)),
         programs=programs,
+        server_program=min(server_programs) if len(server_programs) == 1 else None,
         controller=first.service.controller,
         has_volumes=first.service.has_volumes,
     )

@@ -413,6 +413,7 @@ def _describe_services(networks: Sequence[_Network], clients: set[str | None]) -
             bound_services=tuple(sorted(bound_by_name[name])) if name in bound_by_name else None,
             controller=sample.controller,
             has_volumes=name in with_volumes,
+            server_program=sample.server_program,
         )
         for name, sample in sorted(samples_by_name.items())
     )

@@ -96,6 +96,8 @@ class LocalService(ApiObject, frozen=True, kw_only=True):
     """What replaces the pod, or null if this is no pod, or one of a Job, a static one or a bare one."""
     has_volumes: bool = False
     """Whether this is a pod that can write to a volume which outlasts it."""
+    server_program: str | None = None
+    """The program that listens on all of its ports, such as nginx, or null unless there is exactly one."""
 
     def has_name(self, name: str) -> bool:
         """Return whether a name is that of the service, or one of its aliases."""

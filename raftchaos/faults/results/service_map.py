@@ -41,6 +41,8 @@ class MappedService(ApiObject, frozen=True, kw_only=True):
     """What replaces its pods, or null if it has none, or they are those of a Job, static or bare."""
     has_volumes: bool = False
     """Whether its pods can write to volumes that outlast them."""
+    server_program: str | None = None
+    """The program that listens on all of its ports, such as nginx, or null unless there is exactly one."""
 
     @property
     def nodes(self) -> tuple[str, ...]:

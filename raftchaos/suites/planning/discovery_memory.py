@@ -123,6 +123,7 @@ def _seen_service(
         other_calls=() if earlier is None else earlier.other_calls,
         ports=tuple(sorted(ports)[:_MAX_PORTS]),
         unix_sockets=_unix_sockets(service, earlier),
+        server_program=service.server_program,
     )
 
 

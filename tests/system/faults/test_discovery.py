@@ -16,6 +16,7 @@ from raftchaos.faults.discovery.connection_use import MIN_IDLE_SECONDS
 from raftchaos.faults.discovery.watch import MAX_CALLS
 from raftchaos.faults.results.inventory import DiscoveryGapKind
 from raftchaos.faults.results.service_map import DependencyKind, ServiceMap
+from raftchaos.suites.planning.discovery_memory import remember
 from tests.support.host.simulated_hosts import Host, simulated_hosts
 from tests.support.requirements import require_programs
 
@@ -180,7 +181,10 @@ def test_other_namespaces_and_processes_that_have_exited(hosts: list[Host]) -> N
     start(host, "inner", SERVER.format(port=8000), "ip netns exec private")
     start(host, "worker", SHORT_CALLS.format(address=("::1", 8000)), "ip netns exec private")
     host.run("while sleep 0.5; do curl -s 127.0.0.1:81; (: < /dev/tcp/127.0.0.1/8000); done &")
-    assert pairs(discover(host)) == {("worker", "inner"), ("curl", "127.0.0.1:81"), ("bash", "outer")}
+    service_map = discover(host)
+    assert pairs(service_map) == {("worker", "inner"), ("curl", "127.0.0.1:81"), ("bash", "outer")}
+    seen = remember({}, service_map, now_ms=0)
+    assert [seen[name].server_program for name in ("inner", "worker")] == ["inner", None]
 
 
 def start_requests(

@@ -87,6 +87,7 @@ def process(pid: int, program: str, *, parent: int, user: int, cgroup: str = "/"
         namespace=HOST,
         cgroups=cgroups,
         service=name_service(program, cgroups, CgroupMembership(), NO_CONTAINERS),
+        program=program,
         product=None,
         is_peer=False,
     )
