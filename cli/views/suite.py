@@ -178,7 +178,7 @@ def runs_table(runs: Sequence[SuiteRunRow]) -> TableContent:
             format_local(run.submitted_ms),
             colorize(_STOP_LABELS.get(run.stop_reason or "", run.stop_reason or run.status)),
             _format_passed(run),
-            str(run.counts.failed),
+            "-" if run.ended_ms is None else str(run.counts.failed),
             str(run.counts.untested),
             escape(run.exit_code),
         )
