@@ -78,7 +78,7 @@ def _card(lead: str, weakness: Weakness, cells: Sequence[MatrixCell]) -> list[st
     mark = " (accepted)" if weakness.is_accepted else " (new)" if weakness.is_new else ""
     paragraphs = [
         f"{weakness.action} {weakness.impact}",
-        " ".join(filter(None, ("To do:", weakness.urgent_step, weakness.fix))),
+        " ".join(filter(None, (weakness.urgent_step, summary_text.describe_fix(weakness)))),
         f"Evidence: {weakness.evidence}",
         # The table may wrap a label, but here it shares a line with the cell's subject.
         *(f"{cell_subject(cell.position)}: {describe_outcome(cell)}" for cell in cells),

@@ -311,6 +311,8 @@ class WeaknessCause(StrEnum):
     LOST_WRITES = "lostWrites"
     LIVENESS_PROBE = "livenessProbe"
     """The kubelet has killed a container whose liveness probe failed under the fault."""
+    SLOW_FAILOVER = "slowFailover"
+    """The callers wait for an instance of the service that is cut off."""
     UNKNOWN_DELAY = "unknownDelay"
     """The service recovers late, and nothing shows why."""
     OTHER = "other"
@@ -406,12 +408,16 @@ class MatrixCell(CellJudgment, frozen=True, kw_only=True):
     """The reasons for the verdict in words."""
     advice: str | None = None
     """What the experiment's own report advises for the cause of a failure, a restart, or a lack of evidence."""
+    alternatives: tuple[str, ...] = ()
+    """For a failure, what to try if the `advice` does not help."""
     cause: WeaknessCause | None = None
     """The cause of a failure, if the experiment's own evidence shows it."""
     audit: AuditCounts | None = None
     """The counts behind the finding `lostWrites`, while the cluster has them."""
     protocol: str | None = None
     """The protocol in which the service calls the dependency, if discovery has recognized it."""
+    program: str | None = None
+    """The program that serves the service's ports, such as nginx, if discovery has seen exactly one."""
     inapplicable_step: str | None = None
     """Why a step does not apply to the service, as a clause. The outcome rests on the other steps, if there are any."""
     ended_ms: int | None = None

@@ -135,17 +135,14 @@ def forget_failed_lookups() -> str:
 def keep_starting(names: str) -> str:
     """Return the fix for a service that exits at its start, and whose supervisor gives up."""
     return (
-        f"Let the service retry at its start until {names} responds, or let its supervisor restart it without a limit. "
-        "In systemd, that is `Restart=always` with `RestartSec=3`: by default, it gives up after five starts in 10 s."
+        f"Let the service's supervisor go on starting it until {names} responds. In systemd, set `Restart=always` "
+        "with `RestartSec=3`: by default, it gives up after five starts in 10 s."
     )
 
 
 def finish_start(names: str) -> str:
     """Return the fix for a service that goes on without what it could not set up at its start."""
-    return (
-        f"Do not go on without {names} after a failure at the start. Retry what the service sets up there until it "
-        "succeeds, or exit, so that a supervisor starts the service again."
-    )
+    return f"Do not go on without {names} at the start: retry what the service sets up there until it succeeds."
 
 
 def discard_read_only_connections(names: str) -> str:
@@ -158,9 +155,12 @@ def resolve_again(names: str) -> str:
     return f"Look up the name of {names} for each new connection, instead of keeping its address."
 
 
-def try_other_instance() -> str:
-    """Return the fix for a load balancer that waits for an instance which is cut off."""
-    return "Give the load balancer a short timeout for connecting, and let it try another instance when that expires."
+def try_other_instance(service: str) -> str:
+    """Return the fix for the callers of a service, which wait for an instance that is cut off."""
+    return (
+        f"Give the load balancer or client that calls {service} a short timeout for connecting, and let it try "
+        "another instance when that expires."
+    )
 
 
 def add_bulkhead(names: str) -> str:
@@ -175,10 +175,7 @@ def close_old_client(names: str) -> str:
 
 def add_fallback(names: str) -> str:
     """Return the fix for requests that fail although their dependency is meant to be optional."""
-    return (
-        f"Catch {errors_from(names)}, and use a fallback such as a cache, a default or a queue. If the service cannot "
-        f"work without {names}, test only that it recovers."
-    )
+    return f"Catch {errors_from(names)}, and respond with a fallback, such as a cached or a default value."
 
 
 def keep_running(names: str) -> str:

@@ -53,7 +53,7 @@ class RankedFailure(ApiObject, frozen=True, kw_only=True):
     text: str
     """What happened, in sentences."""
     fix: str
-    """What to do about it, in sentences. Code is between backticks."""
+    """What to do about it and where, in sentences. Code is between backticks."""
 
 
 class Weakness(ApiObject, frozen=True, kw_only=True):
@@ -77,6 +77,8 @@ class Weakness(ApiObject, frozen=True, kw_only=True):
     evidence: str
     urgent_step: str | None
     """What to do at once, if the service may still be broken."""
+    fix_place: str
+    """What the fix changes, as the end of "Fix in ...": `service`, or its callers."""
     fix: str
     other_causes: tuple[str, ...]
     """What else may be wrong, if the fix does not help."""

@@ -35,7 +35,7 @@ def new_failure_lines(view: SuiteRunView, max_items: int) -> list[str]:
     own_failures = (cell for cell in view.cells if cell.status is CellStatus.FAILED and not cell.is_carried_over)
     new = {cell.experiment for cell in own_failures if cell.earlier is None or cell.earlier.verdict != Verdict.FAILED}
     items = [
-        f"{weakness.title}. {weakness.impact} Fix in {weakness.service}: {weakness.fix}"
+        f"{weakness.title}. {weakness.impact} {summary_text.describe_fix(weakness)}"
         for weakness in view.summary.weaknesses
         if not new.isdisjoint(weakness.experiments)
     ]

@@ -1,13 +1,14 @@
 """Gives a judged cell its explanation and its advice, in the words of the release that shows it."""
 
-from typing import assert_never
+from typing import Final, assert_never
 
 from msgspec.structs import asdict, replace
 
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import AuditCounts, CellFinding, MatrixCell, RestartEffect, WeaknessCause
+from raftchaos.experiments.cells import AuditCounts, CellFinding, Harm, MatrixCell, RestartEffect, WeaknessCause
 from raftchaos.experiments.reasons.assertions import WritesVerified
 from raftchaos.experiments.reasons.execution import ErrorsDoNotApply, FaultMissedService
+from raftchaos.experiments.reasons.service import WatcherFinding
 from raftchaos.experiments.reasons.steady_state import FaultsSurvived
 from raftchaos.reports import fixes
 from raftchaos.suites.judging.judged_cell import (
@@ -19,11 +20,14 @@ from raftchaos.suites.judging.judged_cell import (
 )
 from raftchaos.suites.report.weaknesses import seen_cause
 from raftchaos.verdicts.assembly.task_views import reason_view
-from raftchaos.verdicts.report.diagnosis_text import describe_diagnosis
+from raftchaos.verdicts.report.diagnosis_text import advise_fallback, describe_diagnosis
+from raftchaos.verdicts.results.diagnosis import NoFallback
 from raftchaos.verdicts.wording.explanations import VerdictFacts, describe_verdict
-from raftchaos.verdicts.wording.replacement_sentences import REPLACEMENT_FIXES
 from raftchaos.verdicts.wording.sentences import describe, describe_explanation
-from raftchaos.verdicts.wording.service_sentences import advise_on_finding, advise_on_miss
+from raftchaos.verdicts.wording.service_sentences import Advice, advice_for, advise_on_finding, advise_on_miss
+
+_HARMS_TO_A_PROCESS: Final = (Harm.CRASHED, Harm.LEAKED)
+"""A caller with one of these needs the fix itself. One whose requests hang or fail may only pass that on."""
 
 
 def worded_cell(judged: JudgedCell) -> MatrixCell:
@@ -38,10 +42,13 @@ def with_words(cell: MatrixCell, grounds: Grounds | None) -> MatrixCell:
     if cell.restart_effect is RestartEffect.WORK_RETURNED:  # The task's own words only suspect it.
         return replace(cell, explanation=f"{cell.blamed_service} did not resume its work")
     left_out_steps = (reason for reason in grounds.explanation.reasons if isinstance(reason, ErrorsDoNotApply))
+    fix = _fix(grounds) if cell.harm is not None else None
     return replace(
         cell,
         explanation=_explanation(grounds, cell.finding),
-        advice=_advice(grounds),
+        advice=_advice(grounds) if fix is None else fix.fix,
+        alternatives=() if fix is None else fix.alternatives,
+        blamed_instead=cell.blamed_instead or _harmed_caller(cell, grounds),
         cause=seen_cause(grounds.cause) if grounds.verdict is Verdict.FAILED else None,
         audit=_audit_counts(grounds) if cell.finding is CellFinding.LOST_WRITES else None,
         inapplicable_step=next((describe(reason, plain=True) for reason in left_out_steps), None),
@@ -78,13 +85,29 @@ def _explanation(grounds: Grounds, finding: CellFinding | None) -> str:
     return describe_verdict(facts)
 
 
+def _harmed_caller(cell: MatrixCell, grounds: Grounds) -> str | None:
+    if cell.harm not in _HARMS_TO_A_PROCESS or not isinstance(grounds.cause, ObservedCause):
+        return None
+    finding = grounds.cause.finding
+    return finding.service if isinstance(finding, WatcherFinding) and finding.is_caller else None
+
+
+def _fix(grounds: Grounds) -> Advice | None:
+    """Return the advice for a failure in its parts, or None if it cannot have any alternatives."""
+    match cause := grounds.cause:
+        case ObservedCause():
+            return advice_for(cause.finding, cause.suspect, has_audit=cause.has_audit)
+        case DiagnosedCause(diagnosis=NoFallback() as diagnosis):
+            return advise_fallback(diagnosis)
+        case _:
+            return None
+
+
 def _advice(grounds: Grounds) -> str | None:
     match cause := grounds.cause:
         case None:
             misses = (reason for reason in grounds.explanation.reasons if isinstance(reason, FaultMissedService))
             return next((advise_on_miss(miss.cause) for miss in misses), None)
-        case ObservedCause(suspect=suspect) if suspect is not None and suspect in REPLACEMENT_FIXES:
-            return REPLACEMENT_FIXES[suspect]
         case ObservedCause():
             return advise_on_finding(cause.finding, cause.suspect, has_audit=cause.has_audit)
         case DiagnosedCause():

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from raftchaos.client.messages.suite_summary import CellChange, ChangeKind, TrendPoint
 from raftchaos.client.messages.suites import OtherExperiment, SuiteRunView
-from raftchaos.experiments.cells import CellStatus
+from raftchaos.experiments.cells import CellStatus, WeaknessCause
 from raftchaos.reports import document as model
 from raftchaos.reports.document import Block, BulletList, Paragraph, Section, Span, Strong, Text, with_code_spans
 from raftchaos.reports.markup import tag
@@ -34,7 +34,11 @@ _BAR_HEIGHT: Final = 64
 def run_document(view: SuiteRunView, reports: Sequence[TaskReport]) -> model.Document:
     """Return the top sentences with the map, then the matrix, the weaknesses, and the rest in less and less detail."""
     summary = view.summary
-    weak_services = {weakness.service for weakness in summary.weaknesses if not weakness.is_accepted}
+    weak_services = {
+        weakness.service
+        for weakness in summary.weaknesses
+        if not weakness.is_accepted and weakness.cause is not WeaknessCause.SLOW_FAILOVER
+    }
     detail_anchors = {report.task.name: f"experiment-{index}" for index, report in enumerate(reports)}
     card_anchors = {
         experiment: weakness_cards.anchor_of(number)

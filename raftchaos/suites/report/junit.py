@@ -98,7 +98,7 @@ def _status(cell: MatrixCell) -> Status:
 
 def _message(cell: MatrixCell, failure: RankedFailure | None, *, is_planned: bool) -> str:
     if failure is not None:
-        message = f"{failure.text} Fix: {failure.fix}"
+        message = f"{failure.text} {failure.fix}"
     elif remark := matrix_text.remark_on(cell, is_planned=is_planned):
         message = f"{remark.text} {remark.advice}"
     else:

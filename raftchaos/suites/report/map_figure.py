@@ -30,6 +30,7 @@ _LOOKS: Final = {
     LinkStatus.GONE: _Look("unknown", "∅", "gone"),
     LinkStatus.PASSED: _Look("passed", "✓", "passed"),
 }
+_NEEDS_FIX: Final = "needs a fix"
 _DASHED: Final = (LinkStatus.PARTLY_TESTED, LinkStatus.UNTESTED, LinkStatus.GONE)
 _MAX_OVERVIEW_LINKS: Final = 16
 """More links than this cannot be told apart beside the top sentences."""
@@ -127,11 +128,13 @@ def _figure(links: Sequence[LinkResult], weak_services: Collection[str]) -> Mark
         aria_label="The map of the services. The table of results has the same links.",
     )
     statuses = {link.status for link in links}
-    keys = (
+    keys = [
         tag("li", tag("i", look.sign), look.words, class_=look.tone)
         for status, look in _LOOKS.items()
         if status in statuses
-    )
+    ]
+    if any(service in weak_services for service in services):
+        keys.append(tag("li", tag("i"), _NEEDS_FIX, class_="weak"))
     return join(picture, tag("ul", *keys, class_="legend"))
 
 
@@ -224,7 +227,7 @@ def _box(frame: _Frame, service: str, own_result: LinkResult | None, *, is_weak:
     outline = {"x": x - width / 2, "y": y - height / 2, "width": width, "height": height}
     box = tag(
         "g",
-        tag("title", on_one_line(service) + (" needs a fix" if is_weak else "")),
+        tag("title", on_one_line(service) + (f" {_NEEDS_FIX}" if is_weak else "")),
         tag("rect", **outline, rx=6, fill=COLORS["card"], stroke=COLORS["soft"]),
         tag("text", _short_name(service), x=x, y=y, text_anchor="middle", dominant_baseline="central"),
         class_="service weak" if is_weak else "service",

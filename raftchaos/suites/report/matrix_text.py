@@ -296,6 +296,6 @@ def _advice(cell: MatrixCell) -> str | None:
         case CellFinding.INCONCLUSIVE | CellFinding.MAY_HAVE_STOPPED:
             return fix or f"`raftchaos report {cell.task}` shows the evidence, and what to change."
         case CellFinding.SLOW_FAILOVER:
-            return fixes.try_other_instance()
+            return fixes.try_other_instance(service)
         case _:
             return None

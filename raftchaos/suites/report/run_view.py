@@ -90,7 +90,7 @@ def _with_words(state: ClusterState, cell: MatrixCell, key: CellKey | None) -> M
     grounds = grounds_of_task(state, key, cell.task)
     if cell.harm is not None and (service := state.seen_services.get(cell.position.service)):
         protocols = (link.protocol for link in service.links if link.dependency == cell.position.dependency)
-        cell = replace(cell, protocol=next(protocols, None))
+        cell = replace(cell, protocol=next(protocols, None), program=service.server_program)
     return with_words(cell, grounds)
 
 

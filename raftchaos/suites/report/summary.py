@@ -20,7 +20,8 @@ from raftchaos.suites.report.figures_text import describe_weakening
 from raftchaos.suites.report.history_text import describe_change
 from raftchaos.suites.report.labels import describe_age, describe_outcome
 from raftchaos.suites.report.links import link_results
-from raftchaos.suites.report.weakness_fixes import fix_for, last_seen_well, urgent_step
+from raftchaos.suites.report.summary_text import describe_fix
+from raftchaos.suites.report.weakness_fixes import fix_for, last_seen_well, place_of_fix, urgent_step
 from raftchaos.suites.report.weaknesses import CellGroup, group_failures
 
 
@@ -90,7 +91,7 @@ def _change(cell: MatrixCell) -> CellChange | None:
 def _weakness(group: CellGroup, well_ms: int | None) -> Weakness:
     worst = group.cells[0]
     assert worst.harm is not None
-    fix = fix_for(group)
+    advice = fix_for(group)
     return Weakness(
         cause=group.cause,
         service=group.service,
@@ -103,8 +104,9 @@ def _weakness(group: CellGroup, well_ms: int | None) -> Weakness:
         impact=weakness_text.describe_impact(worst),
         evidence=weakness_text.describe_evidence(worst),
         urgent_step=_urgent_step(group, well_ms),
-        fix=fix.text,
-        other_causes=fix.other_causes,
+        fix_place=place_of_fix(group),
+        fix=advice.fix,
+        other_causes=advice.alternatives,
     )
 
 
@@ -131,7 +133,7 @@ def _failure(cell: MatrixCell, weakness: Weakness) -> RankedFailure:
         is_new=_is_new_failure(cell),
         is_accepted=weakness.is_accepted,
         text=" ".join(sentences),
-        fix=" ".join(filter(None, (weakness.urgent_step, weakness.fix))),
+        fix=" ".join(filter(None, (weakness.urgent_step, describe_fix(weakness)))),
     )
 
 

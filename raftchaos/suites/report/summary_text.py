@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Sequence
 from typing import Final
 
-from raftchaos.client.messages.suite_summary import CellChange, ChangeKind, RankedFailure, TrendPoint
+from raftchaos.client.messages.suite_summary import CellChange, ChangeKind, RankedFailure, TrendPoint, Weakness
 from raftchaos.client.messages.suites import OtherExperiment, RestartView, SuiteRunView
 from raftchaos.common.errors import RevertFailed
 from raftchaos.common.text import format_names
@@ -295,6 +295,16 @@ def failure_subject(failure: RankedFailure) -> str:
     if failure.is_accepted:
         return f"{subject} (accepted)"
     return f"{subject} (new)" if failure.is_new else subject
+
+
+def fix_label(weakness: Weakness) -> str:
+    """Return the words before a fix, which say where it belongs."""
+    return f"Fix in {weakness.fix_place}:"
+
+
+def describe_fix(weakness: Weakness) -> str:
+    """Return the fix for a weakness with its label."""
+    return f"{fix_label(weakness)} {weakness.fix}"
 
 
 def other_remarks(view: SuiteRunView) -> list[Remark]:

@@ -9,8 +9,9 @@ from raftchaos.reports import document as model
 from raftchaos.reports.document import Block, BulletList, Paragraph, Span, Strong, Text, with_code_spans
 from raftchaos.reports.text import count_of, format_count, format_duration
 from raftchaos.suites.report.history_text import describe_earlier
-from raftchaos.suites.report.labels import describe_age, describe_outcome, on_one_line
+from raftchaos.suites.report.labels import describe_age, describe_outcome
 from raftchaos.suites.report.matrix_text import cell_subject
+from raftchaos.suites.report.summary_text import fix_label
 from raftchaos.suites.report.weakness_chart import weakness_chart
 from raftchaos.verdicts.results.report import TaskReport
 
@@ -76,8 +77,7 @@ def card(number: int, weakness: Weakness, cells: Sequence[MatrixCell], reports: 
 
 def _advice(weakness: Weakness) -> list[Block]:
     urgent = [] if weakness.urgent_step is None else [Paragraph(Strong(weakness.urgent_step), "urgent")]
-    label = Strong(f"Fix in {on_one_line(weakness.service)}:")
-    return [*urgent, Paragraph((label, " ", with_code_spans(weakness.fix)), "fix")]
+    return [*urgent, Paragraph((Strong(fix_label(weakness)), " ", with_code_spans(weakness.fix)), "fix")]
 
 
 def _chart(cell: MatrixCell, reports: Mapping[str, TaskReport]) -> Block:

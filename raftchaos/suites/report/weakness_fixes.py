@@ -5,7 +5,7 @@ Each fix has cured a sample service with its weakness. What is only plausible be
 
 import re
 from collections.abc import Sequence
-from typing import Final, NamedTuple
+from typing import Final
 
 from raftchaos.common.text import format_names
 from raftchaos.experiments.cells import WORKLOAD_FAULTS, CellStatus, Harm, MatrixCell, WeaknessCause
@@ -13,10 +13,11 @@ from raftchaos.experiments.reasons.service import Suspect
 from raftchaos.reports import fixes
 from raftchaos.suites.report.labels import on_one_line
 from raftchaos.suites.report.weaknesses import CellGroup
-from raftchaos.verdicts.wording.replacement_sentences import FURTHER_STEPS, REPLACEMENT_FIXES
+from raftchaos.verdicts.wording.replacement_sentences import REPLACEMENT_FIXES
+from raftchaos.verdicts.wording.service_sentences import Advice
 
 _PROGRAM: Final = re.compile(r"(?<![a-z])(nginx|pgbouncer)(?![a-z])(?![^/]*/)")
-"""A program with settings of its own, in the name of a service. The name of a namespace says nothing."""
+"""The name of a service stands in if its program is not on record. The name of a namespace says nothing."""
 _PROGRAM_FIXES: Final[dict[tuple[str | None, WeaknessCause], str]] = {
     ("nginx", WeaknessCause.OLD_ADDRESS): (
         "Let nginx look up {dependency} again: set `resolver`, and name the host by a variable in `proxy_pass`."
@@ -84,49 +85,50 @@ _OTHER_CAUSES: Final = {
     ),
     WeaknessCause.NO_BULKHEAD: ("The calls may have no timeout, or a long one.",),
 }
-_FURTHER_STEPS: Final = {REPLACEMENT_FIXES[suspect]: steps for suspect, steps in FURTHER_STEPS.items()}
-"""What else replaced pods may need, by their fix. A cell has that fix as its advice, but not its suspect."""
 
 
-class Fix(NamedTuple):
-    """What to change, and where to look if that does not help."""
-
-    text: str
-    other_causes: tuple[str, ...]
-
-
-def fix_for(group: CellGroup) -> Fix:
-    """Return the fix for the cause that some cells share. Code is between backticks."""
+def fix_for(group: CellGroup) -> Advice:
+    """Return the fix for the cause that some cells share, and the other causes. Code is between backticks."""
     cell = group.cells[0]
     dependency = cell.position.dependency
     template = None
     if cell.blamed_instead is None and dependency is not None:
-        program = _program_of(group.service)
+        program = cell.program or _program_in_name(group.service)
         template = _PROGRAM_FIXES.get((program, group.cause)) or _PROTOCOL_FIXES.get((cell.protocol, group.cause))
-    text = template.format(dependency=dependency) if template else _general_fix(group)
-    return Fix(on_one_line(text), _FURTHER_STEPS.get(text) or _OTHER_CAUSES.get(group.cause, ()))
+    advice = Advice(template.format(dependency=dependency)) if template else _general_advice(group)
+    alternatives = (*_OTHER_CAUSES.get(group.cause, ()), *advice.alternatives)
+    return Advice(on_one_line(advice.fix), tuple(map(on_one_line, alternatives)))
 
 
-def _program_of(service: str) -> str | None:
+def place_of_fix(group: CellGroup) -> str:
+    """Return what has to be changed, as the end of "Fix in ..."."""
+    service = on_one_line(group.service)
+    return f"the callers of {service}" if group.cause is WeaknessCause.SLOW_FAILOVER else service
+
+
+def _program_in_name(service: str) -> str | None:
     match = _PROGRAM.search(service.lower())
     return None if match is None else match[1]
 
 
-def _general_fix(group: CellGroup) -> str:
-    if group.cells[0].blames_dependency:
-        return f"The cause is not known. Look in the log of {group.service} for why it went on failing after the fault."
-    own_cells = [cell for cell in group.cells if cell.blamed_instead is None]
-    # A task that has seen the cause also knows its details, such as what a silent connection carried.
-    if advice := next((cell.advice for cell in own_cells if cell.advice and cell.cause is group.cause), None):
-        return advice
+def _general_advice(group: CellGroup) -> Advice:
     worst = group.cells[0]
+    if worst.blames_dependency:
+        return Advice(
+            f"The cause is not known. Look in the log of {group.service} for why it went on failing after the fault."
+        )
+    if group.cause is WeaknessCause.SLOW_FAILOVER:
+        return Advice(fixes.try_other_instance(group.service))
+    # A task that has seen the cause also knows its details, such as what a silent connection carried.
+    for cell in group.cells:
+        if cell.blamed_instead is None and cell.advice and cell.cause is group.cause:
+            return Advice(cell.advice, cell.alternatives)
     if worst.audit is not None and worst.audit.has_only_repeated:
-        return fixes.make_idempotent()
-    names = dict.fromkeys(cell.position.dependency for cell in own_cells if cell.position.dependency)
-    dependency = format_names(list(names)) or "a dependency"
+        return Advice(fixes.make_idempotent())
+    dependency = format_names(group.dependencies) or "a dependency"
     if group.cause in _GENERAL_FIXES:
-        return _GENERAL_FIXES[group.cause](dependency)
-    return worst.advice or _fix_for_harm(worst, dependency)
+        return Advice(_GENERAL_FIXES[group.cause](dependency))
+    return Advice(worst.advice or _fix_for_harm(worst, dependency), worst.alternatives)
 
 
 def _fix_for_harm(cell: MatrixCell, dependency: str) -> str:
@@ -136,7 +138,7 @@ def _fix_for_harm(cell: MatrixCell, dependency: str) -> str:
         return fixes.close_old_client(dependency)
     if cell.position.fault in WORKLOAD_FAULTS:
         return REPLACEMENT_FIXES[Suspect.NO_PRE_STOP]
-    return fixes.try_other_instance() if cell.position.is_cut_off else fixes.add_fallback(dependency)
+    return fixes.add_fallback(dependency)
 
 
 def urgent_step(cell: MatrixCell, well_ms: int | None = None) -> str | None:

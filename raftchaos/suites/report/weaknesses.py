@@ -1,7 +1,7 @@
 """Groups the failed cells of a run by their cause, and ranks these weaknesses by what the users meet."""
 
 from collections import defaultdict
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Container, Hashable, Mapping, Sequence
 from typing import Final, NamedTuple
 
 from raftchaos.experiments.cells import CellOutcome, CellStatus, FaultKind, Harm, MatrixCell, WeaknessCause
@@ -36,6 +36,7 @@ _CAUSES_OF_HARMS: Final[Mapping[Harm | None, WeaknessCause]] = {
     Harm.OTHER_ROUTES: WeaknessCause.NO_BULKHEAD,
     Harm.RECOVERED_LATE: WeaknessCause.UNKNOWN_DELAY,
 }
+_HARMS_TO_REQUESTS: Final = (Harm.OTHER_ROUTES, Harm.HUNG, Harm.OTHER)
 _CAUSES_IN_THE_SERVICE: Final = (WeaknessCause.WORK_NOT_RESUMED, WeaknessCause.LOST_WRITES)
 """A service stops or loses its work in the same place, whichever dependency the error has come from."""
 _FELT_RANK: Final = list(Harm).index(Harm.STAYED_BROKEN) + 0.5
@@ -51,6 +52,8 @@ class CellGroup(NamedTuple):
     service: str
     cells: Sequence[MatrixCell]
     """The worst for the users comes first."""
+    dependencies: Sequence[str]
+    """The service's own dependencies through which the faults have reached it, as far as they are known."""
 
 
 def seen_cause(cause: Cause | None) -> WeaknessCause | None:
@@ -81,14 +84,27 @@ def group_failures(cells: Sequence[MatrixCell]) -> list[CellGroup]:
         key = (cell.status, cell.blamed_service, dependency, cause, detail)
         groups[key].append(cell)
         causes[key] = cause
-    return [CellGroup(causes[key], members[0].blamed_service, members) for key, members in groups.items()]
+    return [
+        CellGroup(causes[key], members[0].blamed_service, members, _dependencies(members, cells_by_link))
+        for key, members in groups.items()
+    ]
+
+
+def _dependencies(cells: Sequence[MatrixCell], links: Container[tuple[str, str | None]]) -> list[str]:
+    names = []
+    for cell in cells:
+        if cell.blamed_instead is None:
+            names.append(cell.position.dependency)
+        elif (cell.blamed_instead, cell.position.service) in links:
+            names.append(cell.position.service)
+    return list(dict.fromkeys(filter(None, names)))
 
 
 def _detail_of(cell: MatrixCell, cause: WeaknessCause) -> Hashable:
     """Return what tells the failures with one kind of cause apart, if they need different fixes."""
     match cause:
         case WeaknessCause.OTHER:
-            return cell.advice or (cell.harm, cell.position.is_cut_off)
+            return cell.advice or cell.harm
         case WeaknessCause.LOST_WRITES:
             return cell.audit is not None and cell.audit.has_only_repeated
         case WeaknessCause.BROKEN_CONNECTIONS:
@@ -119,6 +135,8 @@ def _cause_of(cell: MatrixCell, link: Sequence[MatrixCell]) -> WeaknessCause:
         return _cause_of_lasting_harm(cell, link)
     if cell.harm is Harm.LOST_WRITES:
         return WeaknessCause.LOST_WRITES
+    if cell.position.is_cut_off and cell.harm in _HARMS_TO_REQUESTS:
+        return WeaknessCause.SLOW_FAILOVER
     cause = _own_cause(cell)
     # Calls without a timeout also use up the threads that the other routes need.
     if cause is WeaknessCause.NO_BULKHEAD and WeaknessCause.NO_TIMEOUT in map(_own_cause, link):

@@ -14,7 +14,7 @@ from raftchaos.reports.text import as_sentence
 from raftchaos.verdicts.results import diagnosis as diagnoses
 from raftchaos.verdicts.results.diagnosis import Diagnosis, ReportedDiagnosis
 from raftchaos.verdicts.results.report import SERVER_ERROR_CLASS
-from raftchaos.verdicts.wording.service_sentences import describe_requests
+from raftchaos.verdicts.wording.service_sentences import Advice, describe_requests
 
 
 def describe_diagnosis(diagnosis: Diagnosis) -> ReportedDiagnosis:
@@ -97,7 +97,7 @@ def _wait(waited_ms: float, was_answered: bool) -> str:
 
 def _exit_advice(names: str) -> str:
     if not names:
-        return "Its process was not running or not listening. Run a second instance, or have it restarted sooner."
+        return "Its process was not running or not listening. Run a second instance that takes over meanwhile."
     return f"Its process has probably exited: read the end of its log. {fixes.keep_running(names)}"
 
 
@@ -121,15 +121,21 @@ def _amplification(diagnosis: diagnoses.LatencyAmplified, names: str) -> tuple[s
 
 def _no_fallback(diagnosis: diagnoses.NoFallback, during: str) -> tuple[str, str]:
     meaning = "it had too many requests" if diagnosis.status == HTTPStatus.TOO_MANY_REQUESTS else "it was unavailable"
+    advice = advise_fallback(diagnosis)
+    return (
+        f"{during}, {diagnosis.request} got status {diagnosis.status}: the service reported that {meaning}.",
+        " ".join((advice.fix, *advice.alternatives)),
+    )
+
+
+def advise_fallback(diagnosis: diagnoses.NoFallback) -> Advice:
+    """Return the fix for a request that had to keep working, and how to demand less of it."""
     if diagnosis.is_assertion:
         alternative = "lower or remove the assertion `minSuccessRate`"
     else:
         alternative = "test only that it recovers: set `during: [before, after]` in the probe"
-    return (
-        f"{during}, {diagnosis.request} got status {diagnosis.status}: the service reported that {meaning}.",
-        "If this request must keep working, add a fallback such as a cache, a default or a queue. "
-        f"Otherwise, {alternative}.",
-    )
+    fix = fixes.add_fallback(format_names(diagnosis.dependencies))
+    return Advice(fix, (f"If this request may fail meanwhile, {alternative}.",))
 
 
 def _slow_recovery(diagnosis: diagnoses.SlowRecovery, names: str) -> tuple[str, str]:

@@ -82,6 +82,18 @@ def advise_on_incident(finding: ServiceFinding, dependency: str) -> str | None:
             assert_never(incident.kind)
 
 
+def alternatives_for_incident(incident: PodIncident, dependency: str) -> tuple[str, ...]:
+    """Return what to try if the fix from `advise_on_incident` does not help."""
+    if incident.kind in (IncidentKind.LIVENESS, IncidentKind.READINESS):
+        if incident.failed_probe is None or incident.failed_probe.outcome is not ProbeOutcome.TIMEOUT:
+            return ()
+        return (f"If the probe only waited for a free worker, give calls to {dependency} a timeout or a deadline.",)
+    if fragment := manifest_fragment(incident):
+        container = "its container" if incident.container is None else f"the container {incident.container}"
+        return (f"If that is limited already, give {container} more room, such as `{fragment}`.",)
+    return ()
+
+
 def manifest_fragment(incident: PodIncident) -> str | None:
     """Return the field of a container's manifest that prevents an incident, as one line of YAML, if there is one."""
     probe = incident.failed_probe
@@ -98,24 +110,15 @@ def manifest_fragment(incident: PodIncident) -> str | None:
 def _advise_on_probe(incident: PodIncident, problem: str, dependency: str) -> str:
     fragment = manifest_fragment(incident)
     if fragment is None:
-        advice = f"{problem} Let the container {incident.container} pass it while {dependency} is away."
-    else:
-        advice = f"{problem} In the container {incident.container}, replace it with `{fragment}`."
-    if incident.failed_probe is not None and incident.failed_probe.outcome is ProbeOutcome.TIMEOUT:
-        advice += f" If the probe only waited for a free worker, give calls to {dependency} a timeout or a deadline."
-    return advice
+        return f"{problem} Let the container {incident.container} pass it while {dependency} is away."
+    return f"{problem} In the container {incident.container}, replace it with `{fragment}`."
 
 
 def _advise_on_resource(incident: PodIncident, dependency: str) -> str:
     if incident.limit is None and incident.kind is IncidentKind.EVICTED:
         return f"Check whether the service fills its node while {dependency} is away. If not, run the experiment again."
     stored = "buffers" if incident.kind is IncidentKind.OUT_OF_MEMORY else "logs or stores"
-    advice = f"Limit what the service {stored} while {dependency} is away."
-    fragment = manifest_fragment(incident)
-    if fragment is None:
-        return advice
-    container = "its container" if incident.container is None else f"the container {incident.container}"
-    return f"{advice} If that is limited already, give {container} more room, such as `{fragment}`."
+    return f"Limit what the service {stored} while {dependency} is away."
 
 
 def _probe_failure(incident: PodIncident) -> str:

@@ -43,7 +43,3 @@ FURTHER_STEPS: Final[Mapping[Suspect, tuple[str, ...]]] = {
     Suspect.NO_READINESS_PROBE: (_ALSO_PRE_STOP,),
 }
 """What a card folds away."""
-REPLACEMENT_ADVICE: Final[Mapping[Suspect, str]] = {
-    suspect: " ".join((fix, *FURTHER_STEPS.get(suspect, ()))) for suspect, fix in REPLACEMENT_FIXES.items()
-}
-"""The whole advice, for the report of a single task."""

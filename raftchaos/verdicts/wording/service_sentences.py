@@ -1,17 +1,24 @@
 """The wording of a `ServiceFinding`: a clause that states what was seen, and the advice for its cause."""
 
-from typing import Final, assert_never
+from typing import Final, NamedTuple, assert_never
 
 from raftchaos.experiments.probe_summaries import RequestCounts
 from raftchaos.experiments.reasons.execution import MissedBecause
-from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, Suspect, WatcherFinding
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, Suspect, WatcherFinding, incident_of
 from raftchaos.reports import fixes
 from raftchaos.reports.text import count_of, format_count
-from raftchaos.verdicts.wording.pod_sentences import advise_on_incident, with_incident
-from raftchaos.verdicts.wording.replacement_sentences import REPLACEMENT_ADVICE
+from raftchaos.verdicts.wording.pod_sentences import advise_on_incident, alternatives_for_incident, with_incident
+from raftchaos.verdicts.wording.replacement_sentences import FURTHER_STEPS, REPLACEMENT_FIXES
 
 _STATUSES_OF_A_STOP: Final = (None, 0, -15, -9, 128 + 15, 128 + 9)
 """The statuses that a process may have after SIGTERM or SIGKILL, also as a shell or the JVM reports them."""
+
+
+class Advice(NamedTuple):
+    """One thing to do, and what to try if that does not help. Both are in full sentences."""
+
+    fix: str
+    alternatives: tuple[str, ...] = ()
 
 
 def describe_finding(finding: ServiceFinding) -> str:
@@ -197,17 +204,47 @@ def _evidence(finding: ServiceFinding) -> str:  # noqa: C901, PLR0915 - one flat
 def advise_on_finding(
     finding: ServiceFinding, suspect: Suspect | None = None, *, has_audit: bool = False
 ) -> str | None:
-    """Return what to do about a finding in full sentences, or None if it calls for nothing."""
+    """Return the whole of `advice_for` as one text, which also says if it concerns another service."""
+    advice = advice_for(finding, suspect, has_audit=has_audit)
+    if advice is None:
+        return None
+    place = [f"This concerns {_watched_service(finding)}."] if isinstance(finding, WatcherFinding) else []
+    return " ".join((*place, advice.fix, *advice.alternatives))
+
+
+def advice_for(finding: ServiceFinding, suspect: Suspect | None = None, *, has_audit: bool = False) -> Advice | None:
+    """Return what to do about a finding, or None if it calls for nothing."""
     dependency = finding.dependency or "each dependency"
-    if advice := advise_on_incident(finding, dependency):
-        return advice
+    if (incident := incident_of(finding)) and (fix := advise_on_incident(finding, dependency)):
+        return Advice(fix, alternatives_for_incident(incident, dependency))
     if suspect is None:
-        advice = _advise_on_cause(finding, dependency, has_audit=has_audit)
+        fix = _advise_on_cause(finding, dependency, has_audit=has_audit)
     else:
-        advice = _advise_on_suspect(suspect, finding.cause, dependency)
-    if advice is not None and isinstance(finding, WatcherFinding):
-        return f"This concerns {_watched_service(finding)}. {advice}"
-    return advice
+        fix = _advise_on_suspect(suspect, finding.cause, dependency)
+    return None if fix is None else Advice(fix, _alternatives(finding, suspect, dependency))
+
+
+def _alternatives(finding: ServiceFinding, suspect: Suspect | None, dependency: str) -> tuple[str, ...]:
+    match suspect or finding.cause:
+        case Suspect.FAILED_START if finding.cause is ServiceCause.EXITED:
+            return (f"The service can also retry at its start until {dependency} responds.",)
+        case Suspect.FAILED_START:
+            return ("The service can also exit, so that a supervisor starts it again.",)
+        case Suspect() as other:
+            return FURTHER_STEPS.get(other, ())
+        case ServiceCause.ANSWERS_FAILED:
+            return (f"If the service cannot work without {dependency}, test only that it recovers.",)
+        case ServiceCause.UNRELATED_ROUTE_SUFFERED:
+            return ("If this outage is acceptable, raise the probe's `maxOutageSeconds`.",)
+        case ServiceCause.RECOVERED_LATE:
+            return ("If this time is acceptable, raise `recoveryTimeoutSeconds`.",)
+        case ServiceCause.CRASHED | ServiceCause.RESTARTED if finding.exit_status in _STATUSES_OF_A_STOP:
+            return (
+                "If the log has no error, a supervisor may have stopped the service: its liveness check must not "
+                f"need {dependency}.",
+            )
+        case _:
+            return ()
 
 
 def _advise_on_cause(  # noqa: C901 - one case for each cause
@@ -219,7 +256,7 @@ def _advise_on_cause(  # noqa: C901 - one case for each cause
         case ServiceCause.NO_REQUEST_LOST:
             return None
         case ServiceCause.REQUESTS_LOST | ServiceCause.CHECKS_LOST | ServiceCause.CALLS_LOST:
-            return REPLACEMENT_ADVICE[Suspect.NO_PRE_STOP]
+            return REPLACEMENT_FIXES[Suspect.NO_PRE_STOP]
         case ServiceCause.NO_WITNESS:
             return (
                 "Check a URL that leads to the service: add it to the suite's `checks`, or repeat init with --force "
@@ -258,7 +295,7 @@ def _advise_on_cause(  # noqa: C901 - one case for each cause
         case ServiceCause.UNRELATED_ROUTE_SUFFERED:
             return (
                 f"Limit how many threads or connections may wait for {dependency} at once (a bulkhead), and fail "
-                "further calls immediately. If this outage is acceptable, raise the probe's `maxOutageSeconds`."
+                "further calls immediately."
             )
         case ServiceCause.DEPENDENCY_AVOIDED:
             return f"That is fine for a cache. If the service has to store data in {dependency}, check that it does."
@@ -269,13 +306,11 @@ def _advise_on_cause(  # noqa: C901 - one case for each cause
         case ServiceCause.STILL_BROKEN:
             return "Restart the service. If it works as intended, repeat the command with --repaired and its name."
         case ServiceCause.RESTARTED:
-            return f"If the exit is not deliberate, work in progress may be lost. {_exit_advice(finding, dependency)}"
-        case ServiceCause.CRASHED:
-            return _exit_advice(finding, dependency)
-        case ServiceCause.EXITED:
+            return f"If the exit is not deliberate, work in progress may be lost. {fixes.keep_running(dependency)}"
+        case ServiceCause.CRASHED | ServiceCause.EXITED:
             return fixes.keep_running(dependency)
         case ServiceCause.RECOVERED_LATE:
-            return f"{fixes.recover_sooner()} If this time is acceptable, raise `recoveryTimeoutSeconds`."
+            return fixes.recover_sooner()
         case ServiceCause.STILL_FAILING:
             return fixes.restore_state(dependency)
         case ServiceCause.WORK_STOPPED:
@@ -353,17 +388,7 @@ def _advise_on_suspect(suspect: Suspect, cause: ServiceCause, dependency: str) -
                 "in front of it has kept a fallback, or whether a load balancer or the clients have given up."
             )
         case _:
-            return REPLACEMENT_ADVICE[suspect]
-
-
-def _exit_advice(finding: ServiceFinding, dependency: str) -> str:
-    """Return the advice for an exit, which a supervisor may have caused unless the status rules that out."""
-    if finding.exit_status not in _STATUSES_OF_A_STOP:
-        return fixes.keep_running(dependency)
-    return (
-        f"{fixes.keep_running(dependency)} If the log has no error, a supervisor may have stopped the service: its "
-        f"liveness check must not need {dependency}."
-    )
+            return REPLACEMENT_FIXES[suspect]
 
 
 def _growth(finding: ServiceFinding, resource: str) -> str:

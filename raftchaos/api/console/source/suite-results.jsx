@@ -154,7 +154,7 @@ function Weaknesses({ weaknesses, cells, editableSuite }) {
         </p>
       )}
       <p>
-        <strong>Fix in {weakness.service}:</strong> <TextWithCode text={weakness.fix} />
+        <strong>Fix in {weakness.fixPlace}:</strong> <TextWithCode text={weakness.fix} />
       </p>
       <details>
         <summary>{weakness.otherCauses.length ? "Evidence and other causes" : "Evidence"}</summary>

@@ -76,7 +76,7 @@ def test_a_log_has_the_order_of_the_page_and_each_fix_on_one_line(capsys: pytest
     expected = (top, "17 of 24", " dependency  ", "of postgres (new).", "74\xa0% → 70\xa0%", "Untested: api → minio")
     positions = [output.index(text) for text in expected]
     assert positions == sorted(positions)
-    assert all(f"To do: {failure.fix}\n" in output for failure in WEEKLY_RUN.summary.failures)
+    assert all(f"  {failure.fix}\n" in output for failure in WEEKLY_RUN.summary.failures)
 
 
 def test_columns_that_do_not_fit_go_into_a_second_table(

@@ -292,7 +292,9 @@ def test_a_broken_service_gets_the_advice_for_its_cause(cause: ServiceCause, fix
 @pytest.mark.parametrize("failure", [UNAVAILABLE, ResponseTimeout(10)])
 def test_a_failed_page_gets_the_advice_of_its_own_report(failure: ProbeFailure) -> None:
     report = recovered(Verdict.FAILED, failure)
-    assert advice_on(report) == report.diagnoses[0].advice
+    cell = shown_cell(DOWN, report)
+    assert advice_on(report) == f"Fix in shop: {cell.advice}"
+    assert " ".join((str(cell.advice), *cell.alternatives)) == report.diagnoses[0].advice
 
 
 def test_a_service_that_only_the_revert_has_cured_did_not_recover_but_needs_no_restart() -> None:
@@ -300,7 +302,7 @@ def test_a_service_that_only_the_revert_has_cured_did_not_recover_but_needs_no_r
     report = with_reason(recovered(Verdict.FAILED, UNAVAILABLE), NotRecoveredUnderFault("failover", 130, outage))
     cell = shown_cell(replace(DOWN, fault=FaultKind.FAILOVER), report)
     assert (labels.cell_label(cell), cell.is_service_broken) == ("✗ did not recover, 10 errors", False)
-    assert advice_on(report) == fixes.leave_old_connections("db")
+    assert advice_on(report) == f"Fix in shop: {fixes.leave_old_connections('db')}"
     assert shown_cell(DOWN, with_service(report, time_to_recovery_ms=None)).is_service_broken
 
 

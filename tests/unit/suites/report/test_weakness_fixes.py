@@ -5,6 +5,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.client.messages.suite_summary import Weakness
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import (
     CellFinding,
@@ -16,7 +17,7 @@ from raftchaos.experiments.cells import (
     RestartEffect,
 )
 from raftchaos.experiments.reasons.explanation import Explanation
-from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult, Suspect
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, ServiceResult, Suspect, WatcherFinding
 from raftchaos.experiments.statuses import TaskStatus
 from raftchaos.suites.judging.judged_cell import Grounds, ObservedCause
 from raftchaos.suites.report.cell_text import with_words
@@ -27,12 +28,26 @@ SETTINGS = ("resolver", "proxy_read_timeout", "pgbouncer.ini", "libpq", "grpc.ke
 BROKEN = failed("a-b-down", 1, outcome=CellOutcome.NOT_RECOVERED, finding=CellFinding.STAYED_BROKEN, ended_ms=NOW_MS)
 
 
+def weakness_of(cell: MatrixCell, finding: ServiceFinding, suspect: Suspect | None = None) -> Weakness:
+    grounds = Grounds(
+        status=TaskStatus.COMPLETED,
+        verdict=Verdict.FAILED,
+        explanation=Explanation.of(None, finding),
+        cause=ObservedCause(finding, suspect, has_audit=False),
+    )
+    (weakness,) = view_of([with_words(cell, grounds)]).summary.weaknesses
+    return weakness
+
+
 @pytest.mark.parametrize(
     ("cell", "setting"),
     [
         (failed("nginx-api-new-address", 1, **STUCK), "resolver"),
         (failed("shop/nginx-api-down", 1, observed_harm=Harm.HUNG), "proxy_read_timeout"),
         (failed("nginx/exporter-api-down", 1, observed_harm=Harm.HUNG), None),
+        (failed("front-api-new-address", 1, program="nginx", **STUCK), "resolver"),
+        (failed("nginx_exporter-api-down", 1, program="exporter", observed_harm=Harm.HUNG), None),
+        (failed("pool-db-failover", 1, protocol="postgresql", program="pgbouncer", **STUCK), "pgbouncer.ini"),
         (failed("haproxy-api-new-address", 1, **STUCK), None),
         (failed("pgbouncer-db-failover", 1, protocol="postgresql", **STUCK), "pgbouncer.ini"),
         (failed("api-db-failover", 1, protocol="postgresql", **STUCK), "libpq"),
@@ -82,14 +97,57 @@ def test_a_cell_of_an_earlier_release_keeps_the_advice_that_it_has_stored() -> N
 )
 def test_replaced_pods_get_one_fix_and_the_rest_is_folded(suspect: Suspect, setting: str) -> None:
     finding = ServiceFinding("probe", ServiceResult.DEGRADED, ServiceCause.CHECKS_LOST)
-    grounds = Grounds(
-        status=TaskStatus.COMPLETED,
-        verdict=Verdict.FAILED,
-        explanation=Explanation.of(None, finding),
-        cause=ObservedCause(finding, suspect, has_audit=False),
-    )
     cell = replace(failed("a-b-slow", 1), position=CellPosition("a", None, FaultKind.ROLLOUT))
-    (weakness,) = view_of([with_words(cell, grounds)]).summary.weaknesses
+    weakness = weakness_of(cell, finding, suspect)
     steps = ("replicas: 2", "maxSurge", "readinessProbe", "preStop", "accept")
     assert [step for step in steps if step in weakness.fix] == [setting]
     assert "".join((weakness.fix, *weakness.other_causes)).count("preStop") == 1
+
+
+@pytest.mark.parametrize(
+    ("cause", "suspect", "fix", "alternative"),
+    [
+        (ServiceCause.ANSWERS_FAILED, None, "fallback", "test only that it recovers"),
+        (ServiceCause.EXITED, Suspect.FAILED_START, "RestartSec=3", "retry at its start"),
+        (ServiceCause.STILL_FAILING, Suspect.FAILED_START, "retry", "exit"),
+        (ServiceCause.CRASHED, None, "uncaught error", "liveness check"),
+        (ServiceCause.UNRELATED_ROUTE_SUFFERED, None, "bulkhead", "maxOutageSeconds"),
+    ],
+)
+def test_an_alternative_is_folded_away(
+    cause: ServiceCause, suspect: Suspect | None, fix: str, alternative: str
+) -> None:
+    finding = ServiceFinding("probe", ServiceResult.DEGRADED, cause, is_failure=True)
+    weakness = weakness_of(failed("a-b-down", 1), finding, suspect)
+    assert fix in weakness.fix
+    assert alternative not in weakness.fix
+    assert alternative in "".join(weakness.other_causes)
+
+
+@pytest.mark.parametrize(
+    ("fields", "place"),
+    [({}, "the callers of a"), ({"observed_harm": Harm.HUNG}, "the callers of a"), (STUCK, "a")],
+)
+def test_the_callers_have_to_avoid_an_instance_that_is_cut_off(fields: dict[str, Any], place: str) -> None:
+    cell = replace(failed("a-b-down", 1, **fields), position=CellPosition("a", None, FaultKind.DOWN))
+    (failure,) = view_of([cell]).summary.failures
+    assert failure.fix.startswith(f"Fix in {place}: ")
+
+
+@pytest.mark.parametrize(
+    ("cause", "harm", "place"),
+    [(ServiceCause.CRASHED, Harm.CRASHED, "front"), (ServiceCause.REQUESTS_HUNG, Harm.HUNG, "a")],
+)
+def test_a_caller_needs_the_fix_for_its_crash_but_not_for_a_hang_that_it_passes_on(
+    cause: ServiceCause, harm: Harm, place: str
+) -> None:
+    finding = WatcherFinding("probe", ServiceResult.DEGRADED, cause, service="front")
+    weakness = weakness_of(failed("a-b-down", 1, observed_harm=harm), finding)
+    assert weakness.fix_place == place
+    assert "concerns" not in weakness.fix
+
+
+@pytest.mark.parametrize(("link", "named"), [("front-a-slow", "for a "), ("front-other-slow", "for a dependency ")])
+def test_the_fix_for_a_caller_names_the_tested_service_only_if_it_calls_that_itself(link: str, named: str) -> None:
+    (weakness,) = view_of([replace(BROKEN, blamed_instead="front"), recovered(link)]).summary.weaknesses
+    assert f"{named}discard" in weakness.fix

@@ -10,7 +10,7 @@ from raftchaos.proxy.results.effects import WorkloadTrait
 from raftchaos.verdicts.evaluation.evaluator import SteadyStateEvaluator
 from raftchaos.verdicts.evaluation.samples import ProbeSample, ProbeSource, TaskSample
 from raftchaos.verdicts.evaluation.service.replaced_pods import find_suspect
-from raftchaos.verdicts.wording.replacement_sentences import REPLACEMENT_ADVICE
+from raftchaos.verdicts.wording.replacement_sentences import REPLACEMENT_FIXES
 from tests.support.core import state_machine_driver
 from tests.support.core.observed_driver import SERVICE_PROBE, ObservedDriver, fault_seconds, outcome
 from tests.support.core.state_machine_driver import step
@@ -94,4 +94,4 @@ def test_a_pod_that_has_stayed_gets_no_blame() -> None:
 )
 def test_the_greatest_lack_of_a_workload_gives_the_advice(traits: set[WorkloadTrait], suspect: Suspect) -> None:
     assert find_suspect({trait.value for trait in traits}) is suspect
-    assert suspect in REPLACEMENT_ADVICE
+    assert suspect in REPLACEMENT_FIXES
