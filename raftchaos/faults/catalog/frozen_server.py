@@ -1,5 +1,7 @@
 """The `frozen_server` fault: a server accepts connections and data, and never answers."""
 
+from typing import Annotated
+
 from raftchaos.common.schema.violations import FieldConflict, Violation
 from raftchaos.faults.parameters.host_fault_type import HostFaultType
 from raftchaos.faults.parameters.network_parameters import NetworkParameters
@@ -13,6 +15,11 @@ class FrozenServerParameters(NetworkParameters):
 
     Name the server with `dependency`, `externalHost` or `ports`.
     """
+
+    reset_open_connections: Annotated[
+        bool | None,
+        "Whether the open connections are reset first, as by a server that has restarted and does not serve yet.",
+    ] = None
 
     def validate(self) -> Violation | None:
         if not (self.dependency or self.external_host or self.ports):

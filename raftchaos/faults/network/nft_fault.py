@@ -381,7 +381,9 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
             )
             await self.install(injection, parameters, rule_spec)
             if traffic is not None and traffic.reconnected:
-                await self._close_other_connections(injection, key, Traffic(traffic.client, traffic.reconnected))
+                others = PacketMatch(traffic=Traffic(traffic.client, traffic.reconnected))
+                if closed_count := await self.close_connections(injection, key, others, "others"):
+                    injection.effect[counters.CLOSED_OTHERS_COUNTER] = closed_count
         if host_names and self.follows_addresses:
 
             async def add_addresses(addresses: list[Network]) -> None:
@@ -409,18 +411,17 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
         open_probes = await self._translate_errors(run_blocking(location.kubelet.start, injection.probe_tags, peers))
         return exemption_policy.sparing_kubelet(packet_match, open_probes)
 
-    async def _close_other_connections(self, injection: NetworkInjection, key: str, others: Traffic) -> None:
-        """Reset the client's open connections to its other dependencies. New ones work.
+    async def close_connections(self, injection: NetworkInjection, key: str, selected: PacketMatch, label: str) -> int:
+        """Reset the selected connections that are open, and return how many have ended. New ones are left alone.
 
         The rules for this are never renewed. They have the injection's prefix, so its undo step deletes them too.
         """
-        find_selected = partial(open_connections.find_selected, PacketMatch(traffic=others))
-        connections = await self.call_in_namespace(injection, find_selected)
+        connections = await self.call_in_namespace(injection, partial(open_connections.find_selected, selected))
         if not connections:
-            return
+            return 0
         rule_spec = ruleset.RuleSpec(
             table=self._table,
-            name=f"{injection.name}.others",
+            name=f"{injection.name}.{label}",
             comment=ruleset.format_comment(key, "reconnect"),
             packet_match=PacketMatch(connections=tuple(connection.ends for connection in connections)),
             action=ruleset.closing_action(),
@@ -429,8 +430,7 @@ class NftFault[P: NamespaceParameters](CatalogFault[P]):
         await self._translate_errors(
             self._install_batcher.submit(_Installation(injection, script, COMMAND_LIMIT.get()))
         )
-        closed_count = await self.call_in_namespace(injection, partial(open_connections.reset_listed, connections))
-        injection.effect[counters.CLOSED_OTHERS_COUNTER] = closed_count
+        return await self.call_in_namespace(injection, partial(open_connections.reset_listed, connections))
 
     async def _apply_followed(
         self,

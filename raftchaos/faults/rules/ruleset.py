@@ -209,13 +209,13 @@ def closing_action() -> PacketAction:
     return PacketAction(outgoing=(_RESET_STATEMENT.format(""),), passes_stray_syns=True)
 
 
-def frozen_server_action() -> PacketAction:
+def frozen_server_action(*, passes_resets: bool) -> PacketAction:
     """Return the action that lets only a server's handshakes and bare acknowledgments through.
 
     A segment has no data if it ends with its header. nftables cannot compare two fields, so each length has a rule.
     """
     drop = f"counter name {INCOMING} drop"
-    statements = [f"tcp flags & (fin | rst) != 0 {drop}"]
+    statements = [f"tcp flags & ({'fin' if passes_resets else 'fin | rst'}) != 0 {drop}"]
     for words in _TCP_HEADER_WORDS:
         statements.append(f"tcp doff {words} ip length {_IPV4_HEADER_BYTES + 4 * words} accept")
         statements.append(f"tcp doff {words} ip6 length {4 * words} accept")

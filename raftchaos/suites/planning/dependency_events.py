@@ -126,13 +126,15 @@ def _short_outage(plan: ServicePlan, dependency: Dependency) -> Event:
 
 def _long_outage(plan: ServicePlan, dependency: Dependency) -> Event:
     # Only resets show whether a pool reconnects, and only silence shows whether calls have a timeout. Some
-    # clients survive each alone, but never give up an attempt to reconnect that has got no answer.
+    # clients survive each alone, but never give up an attempt to reconnect that has got no answer. Others limit
+    # the time to connect, and not the handshake or the first call that follows.
     calls = _packets(plan, dependency)
     silence_seconds = max(plan.step_seconds, _SILENCE_SECONDS)
     steps = [
         fault_step("refuses connections", "packet_reject", _outage_seconds(plan), calls),
         fault_step("does not respond", "partition", silence_seconds, calls),
         fault_step("disappears", "packet_reject", silence_seconds, {**calls, "ignoreNewConnections": True}),
+        fault_step("accepts and hangs", "frozen_server", silence_seconds, {**calls, "resetOpenConnections": True}),
     ]
     return Event("is down", steps, _packet_consents(plan, dependency))
 
@@ -222,7 +224,7 @@ def _dns_failure(plan: ServicePlan, dependency: Dependency) -> Event | None:
     The fault reaches every dependency, so a plan that covers only some gets none: the user has excluded the others, or
     has yet to list them.
 
-    A pod that was never seen to look a name up has its connections to Kubernetes Services closed, so that it must.
+    A service that keeps all its connections may look no name up meanwhile, so those are closed where that is allowed.
     """
     if not plan.covers_all_links or dependency != plan.first_looked_up:
         return None
@@ -233,8 +235,8 @@ def _dns_failure(plan: ServicePlan, dependency: Dependency) -> Event | None:
             first_server = {**parameters, "mode": mode, "onlyFirstServer": True}
             step = fault_step(f"first name server is {state}", "dns_failure", _FAILOVER_SECONDS, first_server)
             steps.append({**step, "until": "recovered"})
-    repeats_lookups = any(each.is_looked_up for each in plan.dependencies)
-    closed = [] if repeats_lookups else [link for link in plan.closable_links if link.is_cluster_service]
+    repeats_lookups = any(each.is_looked_up and not each.has_lasting_connections for each in plan.dependencies)
+    closed = [] if repeats_lookups else [link for link in plan.closable_links if link.is_found_by_name]
     steps.append(fault_step("DNS fails", "dns_failure", _outage_seconds(plan), {**parameters, **_reconnect(closed)}))
     situation = "and all other names cannot be looked up"
     return Event(situation, steps, _reconnect_consents(closed), affects_all_calls=True, interrupts_service=True)

@@ -106,6 +106,11 @@ class Dependency(NamedTuple):
         return port if host and port.isdigit() and not is_dns_name(host) else None
 
     @property
+    def is_found_by_name(self) -> bool:
+        """Whether the service is known to ask DNS for it."""
+        return self.is_looked_up or self.is_cluster_service
+
+    @property
     def can_be_restarted(self) -> bool:
         """Whether something is known to start it again. A system program is restarted only by the user's command."""
         has_supervisor = self.kind not in (None, ServiceKind.PROGRAM)
@@ -214,8 +219,7 @@ class ServicePlan(NamedTuple):
 
         The cell for DNS is named after it. `init --all` appends new links, so these do not rename the cell.
         """
-        named = (each for each in self.dependencies if each.is_looked_up or each.is_cluster_service)
-        looked_up = (each for each in named if not self.lacks_traffic(each))
+        looked_up = (each for each in self.dependencies if each.is_found_by_name and not self.lacks_traffic(each))
         return min(looked_up, key=lambda each: each.list_index, default=None)
 
     def lacks_traffic(self, dependency: Dependency) -> bool:

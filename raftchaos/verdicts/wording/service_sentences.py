@@ -81,7 +81,8 @@ def correction_for_miss(cause: MissedBecause) -> str:
         case "looksUpNothing":
             return (
                 "if nscd or nss-resolve makes the service's lookups, skip the event or turn that off; "
-                "if the service caches names, let the fault outlast that cache"
+                "if it keeps its connections, allow closeDatabaseConnections, so that it has to open new ones; "
+                "if it caches names, let the fault outlast that cache"
             )
         case "hasNoConnection":
             return "put the service under load, so that it holds a connection to the dependency"

@@ -96,6 +96,20 @@ async def test_a_frozen_server_accepts_and_acknowledges_but_neither_answers_nor_
     assert is_working(pairs.connect(address))
 
 
+async def test_a_server_that_freezes_as_it_starts_resets_old_connections_and_accepts_new_ones(
+    pairs: SocketPairs, make: FaultFactory, address: str
+) -> None:
+    idle = pairs.connect(address)
+    fault = make("frozen_server", hosts=address.removeprefix("::ffff:"), ports=SERVER_PORT, resetOpenConnections=True)
+    await fault.inject()
+    assert [wait_for_error(end) for end in idle] == [ConnectionResetError, ConnectionResetError]
+    new = pairs.connect(address)
+    new.server.send(b"!")
+    assert is_silent(new.client)
+    assert (await fault.revert())["closed"] == 1
+    assert is_working(pairs.connect(address))
+
+
 async def test_an_outage_resets_the_server_of_a_connection_that_is_opened_as_it_begins(
     pairs: SocketPairs, make: FaultFactory
 ) -> None:

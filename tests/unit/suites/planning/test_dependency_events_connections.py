@@ -39,8 +39,9 @@ def test_the_short_outage_is_repeated() -> None:
 )
 def test_the_length_of_the_long_outage(outage_seconds: int | None, step_seconds: int, expected: int) -> None:
     plan = plan_for()._replace(outage_seconds=outage_seconds, step_seconds=step_seconds)
-    refusal, silence, disappearance = steps_of(plan, FaultKind.DOWN)
+    refusal, silence, disappearance, hang = steps_of(plan, FaultKind.DOWN)
     assert disappearance.faults[0].parameters["ignoreNewConnections"] is True
+    assert (hang.scenario, hang.faults[0].parameters["resetOpenConnections"]) == ("frozen_server", True)
     assert (refusal.scenario, refusal.duration_seconds, silence.scenario) == ("packet_reject", expected, "partition")
 
 

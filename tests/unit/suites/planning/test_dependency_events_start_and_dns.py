@@ -97,3 +97,13 @@ def test_the_name_of_a_kubernetes_service_needs_no_lookup(
     assert written(plan, FaultKind.NEW_ADDRESS)["shop/db"].steps[0].faults[0].parameters["name"] == "db.shop.svc"
     experiment = written(plan, FaultKind.DNS_FAILURE)["shop/db"]
     assert (experiment.steps[0].faults[0].common.reconnected, experiment.consents) == (closed, consents)
+
+
+@pytest.mark.parametrize(("keeps_connections", "closed"), [(True, ("payments",)), (False, ())])
+def test_a_service_that_keeps_its_connections_is_made_to_look_up(
+    keeps_connections: bool, closed: tuple[str, ...]
+) -> None:
+    named = Dependency("payments", "http", "a", speaks_http=True, is_looked_up=True)
+    by_address = Dependency("rates", "http", "a", speaks_http=True)
+    plan = PLAN._replace(dependencies=[named._replace(has_lasting_connections=keeps_connections), by_address])
+    assert written(plan, FaultKind.DNS_FAILURE)["payments"].steps[0].faults[0].common.reconnected == closed
