@@ -46,6 +46,21 @@ _RATES_PROGRAM: Final = f"""
 from http.server import HTTPServer, SimpleHTTPRequestHandler
 HTTPServer(("0.0.0.0", {cart_service.RATES_PORT}), SimpleHTTPRequestHandler).serve_forever()
 """
+_SUPERVISOR: Final = """
+import os, signal, subprocess, sys, time
+from pathlib import Path
+name = Path(sys.argv[0]).name.removeprefix("restart-")
+starts = Path("{folder}", name + ".starts")
+if starts.exists():
+    os.kill(int(starts.read_text().split()[-1]), signal.SIGKILL)
+    time.sleep(1)
+rights = ["--securebits=+no_setuid_fixup", "--inh-caps=+dac_override", "--ambient-caps=+dac_override"]
+command = ["/usr/bin/setpriv", "--reuid=" + name, *rights, "/usr/local/bin/" + name]
+with Path("{folder}", name + ".log").open("a") as log, starts.open("a") as pids:
+    process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+    print(process.pid, file=pids)
+"""
+"""The command that starts a program as its own user, in place of the last one, and notes each process ID."""
 
 
 class Request(NamedTuple):
@@ -173,6 +188,15 @@ def start_as(host: Host, user: str, command: str) -> None:
     host.run(
         f"id {user} || useradd --system --no-log-init --user-group {user}",
         f"env --chdir={FILES} {as_user} {command} &>> {host.folder}/{user}.log &",
+    )
+
+
+def start_restartable(host: Host, name: str, source: str) -> None:
+    """Start a Python program as a user of that name. The command `restart-NAME` in `FILES` replaces its process."""
+    install_script(host, name, source)
+    install_script(host, f"restart-{name}", _SUPERVISOR.format(folder=host.folder))
+    host.run(
+        f"useradd --system --no-log-init {name}", f"mv /usr/local/bin/restart-{name} {FILES}", f"{FILES}/restart-{name}"
     )
 
 

@@ -8,7 +8,7 @@ from typing import Any, Final
 
 import pytest
 
-from tests.support.host.running_system import FILES, install_script, wait_for
+from tests.support.host.running_system import FILES, start_restartable, wait_for
 from tests.support.host.simulated_hosts import Host, simulated_hosts
 from tests.support.planned_suites import suite_file
 from tests.support.requirements import require_programs
@@ -18,21 +18,6 @@ pytestmark = [pytest.mark.root, pytest.mark.release, pytest.mark.timeout(900)]
 
 VISIT: Final = f"curl -so /dev/null -m 10 -w '%{{http_code}}\\n' http://127.0.0.1:{fragile_chain.SHOP_PORT}/cart"
 OTHER_EVENTS: Final = ("errors", "long outage", "failover", "start during outage")
-SUPERVISOR: Final = """
-import os, signal, subprocess, sys, time
-from pathlib import Path
-name = Path(sys.argv[0]).name.removeprefix("restart-")
-starts = Path("{folder}", name + ".starts")
-if starts.exists():
-    os.kill(int(starts.read_text().split()[-1]), signal.SIGKILL)
-    time.sleep(1)
-rights = ["--securebits=+no_setuid_fixup", "--inh-caps=+dac_override", "--ambient-caps=+dac_override"]
-command = ["/usr/bin/setpriv", "--reuid=" + name, *rights, "/usr/local/bin/" + name]
-with Path("{folder}", name + ".log").open("a") as log, starts.open("a") as pids:
-    process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
-    print(process.pid, file=pids)
-"""
-"""The command that starts a program as its own user, in place of the last one, and notes each process ID."""
 
 
 @pytest.fixture
@@ -52,11 +37,7 @@ def host(tmp_path: Path) -> Iterator[Host]:
 
 def start(host: Host, name: str, *, port: int | None = None) -> None:
     """Start a program of the chain, and give the peer a command that restarts it."""
-    install_script(host, name, Path(fragile_chain.__file__).read_text())
-    install_script(host, f"restart-{name}", SUPERVISOR.format(folder=host.folder))
-    host.run(
-        f"useradd --system --no-log-init {name}", f"mv /usr/local/bin/restart-{name} {FILES}", f"{FILES}/restart-{name}"
-    )
+    start_restartable(host, name, Path(fragile_chain.__file__).read_text())
     if port is not None:
         wait_for(host, f"ss -Hltn sport = {port} | grep -q .")
 
