@@ -30,7 +30,7 @@ from raftchaos.faults.target_cache import TargetCache
 ValuesByPointer = Mapping[str, Any]
 """The values of a resource's fields by JSON pointer. None stands for an absent field."""
 
-NOT_ON_KUBERNETES_NODE: Final = "this peer does not run on a Kubernetes node (apply deploy/kubernetes/nodes)"
+_NOT_ON_KUBERNETES_NODE: Final = "this peer does not run on a Kubernetes node (apply deploy/kubernetes/nodes)"
 _CHECK_INTERVAL_SECONDS: Final = 1.0  # Limits the rate of requests to Kubernetes.
 
 
@@ -57,7 +57,15 @@ class ResourceChange:
         ]
 
 
-class PatchFault[P: Parameters](CatalogFault[P]):
+class KubernetesFault[P: Parameters](CatalogFault[P]):
+    """A fault that needs the service account of a peer on a Kubernetes node."""
+
+    def unsupported_reason(self) -> str | None:
+        """Return why the fault is unavailable, or None if it is available."""
+        return super().unsupported_reason() or (None if self._host.kubernetes_node else _NOT_ON_KUBERNETES_NODE)
+
+
+class PatchFault[P: Parameters](KubernetesFault[P]):
     """A fault that patches resources. Subclasses implement `plan_changes`."""
 
     ends_targets = True
@@ -77,14 +85,6 @@ class PatchFault[P: Parameters](CatalogFault[P]):
         self, server: Kubernetes, parameters: P, node: NodeContext
     ) -> Iterator[tuple[str, ResourceChange]]:
         """Yield each target with the change to apply to it. Raises `Refused` or `ApiServerFailed`."""
-
-    def unsupported_reason(self) -> str | None:
-        """Return why the fault is unavailable, or None if it is available.
-
-        The peer must run on a Kubernetes node, because only then does it have a service account that may patch
-        resources.
-        """
-        return super().unsupported_reason() or (None if self._host.kubernetes_node else NOT_ON_KUBERNETES_NODE)
 
     def resolve(self, parameters: P, node: NodeContext) -> tuple[str, ...]:
         """Plan the changes from the current state of the resources, and return their targets."""

@@ -22,10 +22,10 @@ from raftchaos.common.network.kubernetes import (
     is_pod_ready,
 )
 from raftchaos.common.system.threads import run_blocking
-from raftchaos.faults.base import CatalogFault, Host, NodeContext
+from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.catalog.pod_kill import FAULT, PodKillParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.kubernetes.patch_fault import NOT_ON_KUBERNETES_NODE, fetch_pod
+from raftchaos.faults.kubernetes.patch_fault import KubernetesFault, fetch_pod
 from raftchaos.faults.spec.resolved import Pod
 from raftchaos.faults.spec.traffic_access import TrafficAccess
 from raftchaos.faults.target_cache import TargetCache
@@ -40,7 +40,7 @@ class _ResolvedPod(NamedTuple):
     """The number of ready pods among the pod and its siblings."""
 
 
-class PodKill(CatalogFault[PodKillParameters]):
+class PodKill(KubernetesFault[PodKillParameters]):
     """A one-shot fault that deletes a pod. A target is `pod:<namespace>/<name>`.
 
     Once the pod is gone, each further repetition deletes a random sibling.
@@ -51,13 +51,6 @@ class PodKill(CatalogFault[PodKillParameters]):
         self._resolved: TargetCache[_ResolvedPod] = TargetCache()
         self._kills: dict[tuple[str, str], tuple[int, int]] = {}
         """For each injection, the number of repetitions so far and the number of pods deleted by the latest one."""
-
-    def unsupported_reason(self) -> str | None:
-        """Return why the fault is unavailable, or None if it is available.
-
-        raftchaos must run on a Kubernetes node, because only then does it have a service account that may delete pods.
-        """
-        return super().unsupported_reason() or (None if self._host.kubernetes_node else NOT_ON_KUBERNETES_NODE)
 
     def resolve(self, parameters: PodKillParameters, node: NodeContext) -> tuple[str, ...]:
         """Return the pods as targets. Raises `NotFound` if one no longer exists."""

@@ -11,10 +11,10 @@ from typing import Final, NamedTuple
 
 from raftchaos.common.errors import Refused, TargetNoLongerExists
 from raftchaos.common.network.kubernetes import Kubernetes, count_restarts, in_cluster_url, is_pod_ready
-from raftchaos.faults.base import CatalogFault, Host, NodeContext
+from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.catalog.pod_restart import FAULT, PodRestartParameters
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.kubernetes.patch_fault import NOT_ON_KUBERNETES_NODE, fetch_pod
+from raftchaos.faults.kubernetes.patch_fault import KubernetesFault, fetch_pod
 from raftchaos.faults.machine import pods, selector
 from raftchaos.faults.machine.procfs import ProcessHandle, ProcessStatus, oldest_pid, read_process
 from raftchaos.faults.process import signals
@@ -35,17 +35,13 @@ class _Container(NamedTuple):
     restart_count: int
 
 
-class PodRestart(CatalogFault[PodRestartParameters]):
+class PodRestart(KubernetesFault[PodRestartParameters]):
     """A one-shot fault that restarts a container. A target is `pod:<namespace>/<name>`."""
 
     def __init__(self, host: Host) -> None:
         super().__init__(FAULT, PodRestartParameters, host)
         self._resolved: TargetCache[_Container] = TargetCache()
         self._restarts: dict[tuple[str, str], _Container] = {}
-
-    def unsupported_reason(self) -> str | None:
-        """Return why the fault is unavailable, or None if the peer runs on a Kubernetes node."""
-        return super().unsupported_reason() or (None if self._host.kubernetes_node else NOT_ON_KUBERNETES_NODE)
 
     def resolve(self, parameters: PodRestartParameters, node: NodeContext) -> tuple[str, ...]:
         """Return the pods as targets. Raises `Refused` if the kubelet would not start a container again."""

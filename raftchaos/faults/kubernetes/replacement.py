@@ -23,10 +23,10 @@ from raftchaos.common.network.kubernetes import (
     long_running_containers,
 )
 from raftchaos.common.schema.fault_type import FaultType
-from raftchaos.faults.base import CatalogFault, Host, NodeContext
+from raftchaos.faults.base import Host, NodeContext
 from raftchaos.faults.discovery.workloads import has_lasting_volumes, workload_of
 from raftchaos.faults.journal.records import UndoStep
-from raftchaos.faults.kubernetes.patch_fault import NOT_ON_KUBERNETES_NODE, fetch_pod
+from raftchaos.faults.kubernetes.patch_fault import KubernetesFault, fetch_pod
 from raftchaos.faults.parameters.workload_parameters import ReplacementParameters
 from raftchaos.faults.results.inventory import PodController
 from raftchaos.faults.spec.resolved import Pod
@@ -125,7 +125,7 @@ def _uids(pods: Collection[Json]) -> set[str]:
     return {pod["metadata"]["uid"] for pod in pods}
 
 
-class PodReplacement[P: ReplacementParameters](CatalogFault[P], ABC):
+class PodReplacement[P: ReplacementParameters](KubernetesFault[P], ABC):
     """A one-shot fault that has pods replaced. A subclass says which, and makes the request."""
 
     def __init__(self, catalog: FaultType, parameters: type[P], host: Host) -> None:
@@ -140,10 +140,6 @@ class PodReplacement[P: ReplacementParameters](CatalogFault[P], ABC):
     @abstractmethod
     async def request(self, key: str, target: str, replacement: Replacement) -> None:
         """Ask Kubernetes for the replacement. Raises `ApiServerFailed`."""
-
-    def unsupported_reason(self) -> str | None:
-        """Return why the fault is unavailable, or None. Only a peer on a Kubernetes node has the rights for it."""
-        return super().unsupported_reason() or (None if self._host.kubernetes_node else NOT_ON_KUBERNETES_NODE)
 
     def resolve(self, parameters: P, node: NodeContext) -> tuple[str, ...]:
         """Return the targets for the selected pods. Raises `NotFound` or `Refused`."""
