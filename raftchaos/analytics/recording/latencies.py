@@ -54,13 +54,11 @@ class _OpenBucket:
 class LatencyStore:
     """Latency histograms, indexed by the number of a time bucket and by owner.
 
-    When the compressed histograms exceed the memory budget, the oldest time bucket is evicted and counted in
-    `evicted_buckets`.
+    When the compressed histograms exceed the memory budget, the oldest time bucket is evicted.
     """
 
     def __init__(self) -> None:
         self.packed: dict[int, bytes] = {}
-        self.evicted_buckets = 0
         self._budget_bytes = 0
         self._used_bytes = 0
         self._open_buckets: dict[int, _OpenBucket] = {}
@@ -166,4 +164,3 @@ class LatencyStore:
     def _enforce_budget(self) -> None:
         while self._used_bytes > self._budget_bytes:
             self.drop(min(self.packed))
-            self.evicted_buckets += 1

@@ -816,7 +816,3 @@ def _percent(share: float) -> str:
 
 def _seconds(milliseconds: float) -> str:
     return f"{_number(milliseconds / 1000)} s"
-
-
-def _duration(seconds: float) -> str:
-    return f"{seconds:.0f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
