@@ -174,7 +174,7 @@ def print_kept(names: Iterable[str]) -> None:
 def print_ended_consents(recalled: Recalled, consequence: str) -> None:
     """Tell the user which consents of the previous run have ended, and what is left out for lack of them."""
     if ended := recalled.ended_consents():
-        print_note(sanitize(f"note: a consent is not kept, so {consequence} {' '.join(ended)}. You can give it again"))
+        print_note(sanitize(f"note: an opt-in is not kept, so {consequence} {' '.join(ended)}. You can give it again"))
 
 
 def parse_options(document: Mapping[str, Any], file: Path) -> Options:

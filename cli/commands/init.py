@@ -315,7 +315,7 @@ def command(
     `raftchaos scan` then repeats the scan. In a terminal, `init` asks for what the options do not say.
 
     Settings of earlier runs still apply, until you name them in --forget. The options that begin with --allow are
-    consents, and apply only once, unless they are in a suite.
+    opt-ins, and apply only once, unless they are in a suite.
 
     The requests and the login go to DIR/application.yaml. Passwords, tokens and cookies go to the peer's secrets.
     The credentials for --openapi are not stored: each scan takes them from the environment or a prompt.

@@ -153,7 +153,7 @@ class Reconnect(SpecModel):
         "Other dependencies of the service, each written as `dependency` is.",
     ]
     speaks_http: Annotated[
-        bool, "Whether all of them speak HTTP; default false, which needs the consent closeDatabaseConnections."
+        bool, "Whether all of them speak HTTP; default false, which needs the opt-in closeDatabaseConnections."
     ] = False
 
 

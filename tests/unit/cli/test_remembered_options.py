@@ -186,9 +186,9 @@ def test_a_setting_of_init_applies_until_it_is_forgotten(
 def test_a_consent_is_not_kept_and_its_end_is_named_once(project: Project, command: str, example: str) -> None:
     without = project.outcome(command)
     assert project.outcome(f"{command} {example}") != without
-    assert "consent is not kept" not in project.run(f"{command} {example}").err
+    assert "opt-in is not kept" not in project.run(f"{command} {example}").err
     assert f"{example}. You can give it again" in project.run(command).err
-    assert "consent is not kept" not in project.run(command).err
+    assert "opt-in is not kept" not in project.run(command).err
     assert project.outcome(command) == without
 
 
