@@ -5,6 +5,7 @@ from typing import Final, NamedTuple
 from raftchaos.common import limits
 from raftchaos.common.schema.base import SpecModel, document_fields
 from raftchaos.experiments.spec.assertions import Assertion
+from raftchaos.experiments.spec.checks import ServiceAudit, SuiteCheck
 from raftchaos.experiments.spec.documents import Metadata, OrchestrationSpec, ScenarioSpec
 from raftchaos.experiments.spec.hooks import Hook
 from raftchaos.experiments.spec.load import Load
@@ -13,8 +14,9 @@ from raftchaos.experiments.spec.rollouts import Rollout
 from raftchaos.experiments.spec.safety import Safety
 from raftchaos.experiments.spec.schedule import ScheduleSpec
 from raftchaos.experiments.spec.steps import ScenarioFault, Step
-from raftchaos.experiments.spec.suite import KnownPart, SuiteSpec
+from raftchaos.experiments.spec.suite import KnownPart, ServiceInstance, SkippedCells, SuiteService, SuiteSpec
 from raftchaos.experiments.spec.targets import TargetNodes, TargetPods, TargetService
+from raftchaos.experiments.suite_plan import MAX_SUITE_CELLS
 from raftchaos.experiments.suites import MAX_SUITE_EXPERIMENTS
 from raftchaos.faults.spec.catalog_text import render_field_table
 from raftchaos.probes.spec.application import ApplicationRequest, ApplicationSpec
@@ -491,9 +493,10 @@ spec:
     ),
     _Section(
         "ChaosSuite",
-        "A set of experiments that the cluster runs one after another, and reports as one matrix. It holds at most "
-        f"{MAX_SUITE_EXPERIMENTS} experiments and {limits.MAX_DOCUMENT_BYTES // 1024} KiB, and none of them may have a "
-        "schedule of its own.",
+        "The file from which the cluster [plans experiments](../guides/suites.md), runs them one after another, and "
+        f"reports them as one matrix. It holds at most {MAX_SUITE_CELLS:,} cells and "
+        f"{limits.MAX_DOCUMENT_BYTES // 1024} KiB. Up to {MAX_SUITE_EXPERIMENTS} experiments may be handwritten, and "
+        "none of them may have a schedule of its own.",
         SuiteSpec,
         """\
 apiVersion: raftchaos.io/v1
@@ -503,7 +506,31 @@ spec:
   schedule: {cron: "0 2 * * 1", timeZone: Europe/Berlin}
   windowSeconds: 7200
   allow: [restartService]
+  checks: [{url: "https://shop.example/cart"}]
+  services:
+    shop: {dependencies: [postgresql, redis], optional: [redis]}
 """,
+    ),
+    _Section(
+        "ChaosSuite: checks",
+        "A request that the system's users need, and that judges all cells. With `read`, it queues a job, and the "
+        "check is an audit.",
+        SuiteCheck,
+        "",
+    ),
+    _Section("ChaosSuite: services", "One service whose cells the cluster plans.", SuiteService, ""),
+    _Section(
+        "ChaosSuite: services: instance",
+        "The address at which each instance of the service responds on its own node, without a load balancer.",
+        ServiceInstance,
+        "",
+    ),
+    _Section("ChaosSuite: services: audit", "The requests that show whether the service loses jobs.", ServiceAudit, ""),
+    _Section(
+        "ChaosSuite: skip and accepted",
+        "An entry stands for the cells that have all of its fields. One of `accepted` needs a `reason`.",
+        SkippedCells,
+        "",
     ),
     _Section("ChaosSuite: known", "One service or link that the suite knows.", KnownPart, ""),
     _Section(
