@@ -13,7 +13,7 @@ To use raftchaos from Python, start with one of these:
 - `raftchaos.testing` injects faults from pytest.
 - `ChaosAnalytics` records events, and `AdvancedAnalyticsEngine` analyzes them.
 
-`docs/explanations/architecture.md` is the map of the packages, and `raftchaos/GLOSSARY.md` defines the terms.
+`docs/development/architecture.md` is the map of the packages, and `raftchaos/GLOSSARY.md` defines the terms.
 """
 
 from raftchaos._version import VERSION as __version__

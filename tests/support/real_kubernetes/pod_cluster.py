@@ -167,7 +167,7 @@ class PodCluster(Kubectl):
 
     def remove_tokens_of_0_4_0(self) -> None:
         """Revoke and delete the tokens that the installation of 0.4.0 has stored."""
-        self._run_script(_commands_of("Remove the Kubernetes tokens of 0.4.0", _UPGRADE_GUIDE))
+        self._run_script(_commands_of("Remove the Kubernetes tokens of 0.4.0", ROOT / "CHANGELOG.md"))
 
     def upgrade_with_helm(self, image: str) -> None:
         """Upgrade the CRDs and then the release, and wait until all pods are replaced and ready."""
@@ -204,7 +204,7 @@ class PodCluster(Kubectl):
 
 def _commands_of(section: str, guide: Path = _GUIDE) -> str:
     """Return the commands in a section of the guide."""
-    text = guide.read_text().partition(f"\n## {section}\n")[2].partition("\n## ")[0]
+    text = guide.read_text().partition(f"## {section}\n")[2].partition("\n##")[0]
     commands = textwrap.dedent("\n".join(line for line in text.splitlines() if line.startswith("    ")))
     assert commands, f"{guide} has no commands in a section {section!r}"
     return commands

@@ -108,9 +108,8 @@ def test_a_half_has_its_own_tests_and_the_shared_ones() -> None:
 
 @pytest.mark.gate
 def test_the_gate_has_a_test_of_each_guarantee() -> None:
-    page = read("docs/explanations/guarantees.md")
-    named_tests = dict(re.findall(r"^\| (G\d+) \| `(\S+)` \|$", page, re.M))
-    assert list(named_tests) == re.findall(r"^## (G\d+) ", page, re.M)
+    named_tests = dict(re.findall(r"^\| (G\d+) \| `(\S+)` \|$", read("docs/development/tests.md"), re.M))
+    assert list(named_tests) == re.findall(r"^## (G\d+) ", read("docs/explanations/guarantees.md"), re.M)
 
     test_ids = {f"tests/system/{test}" for test in named_tests.values()}
     (gate_tests,) = collected_tests([["-m", "gate", *{test_id.partition("::")[0] for test_id in test_ids}]])

@@ -18,7 +18,7 @@ from tests.support.paths import REPOSITORY_ROOT
 
 SOURCE = REPOSITORY_ROOT / "raftchaos"
 PACKAGES = {file.parent.name for file in SOURCE.glob("*/__init__.py")}
-ARCHITECTURE = (REPOSITORY_ROOT / "docs/explanations/architecture.md").read_text(encoding="utf-8")
+ARCHITECTURE = (REPOSITORY_ROOT / "docs/development/architecture.md").read_text(encoding="utf-8")
 
 TESTED_ELSEWHERE = {
     "analytics/spec": "unit/analytics/test_objective_file.py",

@@ -7,7 +7,7 @@ import pytest
 
 from tests.support.paths import REPOSITORY_ROOT
 
-*_, SECTION = (REPOSITORY_ROOT / "docs/explanations/architecture.md").read_text().split("\n## ")
+*_, SECTION = (REPOSITORY_ROOT / "docs/development/architecture.md").read_text().split("\n## ")
 FILES = sorted(set(re.findall(r"`([\w/]+\.py)`", SECTION)))
 STEPS = re.findall(r"\| `([\w/]+\.py)` \| (.+?) \|", SECTION)
 """The file of each row, with the cell that names its functions."""
