@@ -84,20 +84,16 @@ class NamespaceSnapshot:
         return address.is_wildcard or address.is_loopback or address.host in self.addresses
 
 
-def read_inventory(containers: ContainerCatalog = NO_CONTAINERS, *, with_listeners: bool = True) -> NodeInventory:
+def read_inventory(containers: ContainerCatalog = NO_CONTAINERS) -> NodeInventory:
     """Return the services of this node, without their connections.
-
-    Args:
-        with_listeners: Whether to read the addresses and listening sockets too, which takes longer.
 
     Raises:
         HostEnvironmentError: This is not Linux.
     """
     reader = NodeReader(containers)
     namespaces = reader.read_namespaces()
-    if with_listeners:
-        for namespace in namespaces.values():
-            add_sockets(namespace, with_clients=False)
+    for namespace in namespaces.values():
+        add_sockets(namespace, with_clients=False)
     return reader.to_inventory(namespaces)
 
 
