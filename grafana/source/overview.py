@@ -148,18 +148,18 @@ ROWS: Final = (
                 column_label="event",
                 headings={str(fault): str(event) for fault, event in EVENTS_OF_FAULTS.items()},
                 texts=CELLS,
-                width=19,
+                width=24,
             ),
-            bars(
+            number(
                 "Time since the last test",
                 "A run without a conclusive result does not count. How old is the last run of each suite?",
                 Query(
                     f"time() - max by (job, suite) ({selector('raftchaos_suite_last_tested_timestamp_seconds')})",
                     "{{suite}}",
-                    instant=True,
                 ),
                 unit="s",
-                width=5,
+                width=24,
+                height=3,
             ),
         ),
     ),

@@ -36,7 +36,9 @@ SOFT_MAX_BY_UNIT: Final = {"s": 0.001, "percent": 100, "percentunit": 1}
 
 _MIN_COLUMN_PIXELS: Final = 80
 _WIDE_COLUMN_PIXELS: Final = 400
-_ROW_NAME_PIXELS: Final = 220
+_MATRIX_COLUMN_PIXELS: Final = 110
+"""Enough for "! inconclusive"."""
+_ROW_NAME_PIXELS: Final = 280
 
 
 @dataclass(frozen=True, slots=True)
@@ -268,11 +270,17 @@ def matrix_panel(
     order = {name: index for index, name in enumerate(columns)}
     organized = {"indexByName": order, "renameByName": columns, "excludeByName": {}}
     builder.with_transformation(models.DataTransformerConfig(id_val="organize", options=organized))
-    builder.min_width(_MIN_COLUMN_PIXELS)
-    settings = {"noValue": "–", "mappings": [_texts(texts)], "custom.cellOptions": {"type": "color-text"}}
+    builder.min_width(_MATRIX_COLUMN_PIXELS)
+    settings = {
+        "noValue": "–",
+        "mappings": [_texts(texts)],
+        "custom.cellOptions": {"type": "color-text"},
+        "custom.align": "left",
+    }
     overrides = [models.DynamicConfigValue(id_val=name, value=value) for name, value in settings.items()]
     builder.override_by_regexp(f"/^(?!{row_label}$).*/", overrides)
-    builder.override_by_name(row_label, [models.DynamicConfigValue(id_val="custom.minWidth", value=_ROW_NAME_PIXELS)])
+    # Grafana shares the width evenly among the columns without a fixed one, so a minimum would push the last one out.
+    builder.override_by_name(row_label, [models.DynamicConfigValue(id_val="custom.width", value=_ROW_NAME_PIXELS)])
     return Panel(title, builder, width, 8)
 
 
