@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 
 from raftchaos.common.verdict import Verdict
 from raftchaos.experiments.cells import CellOutcome, MatrixCell, PastResult
+from raftchaos.reports.text import count_of
 from raftchaos.suites.report.figures_text import describe_weakening
 from raftchaos.suites.report.labels import ACCEPTED_MARK, CHANGED_MARK, outcome_words, past_words
 
@@ -69,8 +70,8 @@ def status_notes(cells: Sequence[MatrixCell], *, is_planned: bool = False) -> li
             notes.append(f"{cell.experiment} has passed. Remove {acceptance}, which would hide a new failure.")
     for service, count in Counter(cell.blocked_by for cell in cells if cell.blocked_by is not None).items():
         notes.append(
-            f"{service} may still be broken, so {count} of the experiments that need or watch it did not run. "
-            f"Check or restart it, and pass --resume --repaired {service} to `run` or `suite start`."
+            f"{service} may still be broken, so {count_of(count, 'test')} involving it did not run. "
+            f"Check or restart it, and pass `--resume --repaired {service}` to `run` or `suite start`."
         )
     return notes
 

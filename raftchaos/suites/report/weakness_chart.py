@@ -113,9 +113,10 @@ def _jobs_plot(accepted: Sequence[int], finished: Sequence[int], shade: Markup) 
     for counts, tone in ((accepted, "waiting"), (finished, "rate")):
         steps = "".join(f"H{index}V{top - total}" for index, total in enumerate(accumulate(counts)) if counts[index])
         shapes.append(tag("path", d=f"M0,{top}{steps}H{len(counts)}V{top}z", fill=COLORS[tone], class_=f"area {tone}"))
-    totals = f"{format_count(sum(finished))} finished of {format_count(sum(accepted))}"
+    # More may have finished than were accepted, because a system also works off what an earlier test has left.
+    totals = f"{format_count(sum(accepted))} accepted, {format_count(sum(finished))} finished"
     keys = {"finished": "rate", "waiting": "waiting"}
-    return _plot(f"Jobs of this test: {totals}", keys, totals, shade, _scaled(shapes, len(accepted), top))
+    return _plot(f"Jobs: {totals}", keys, totals, shade, _scaled(shapes, len(accepted), top))
 
 
 def _scaled(shapes: Sequence[Markup], width: float, height: float) -> Markup:

@@ -56,6 +56,11 @@ _EVENTS: Final = {
     ),
 }
 """For each event, the end of a title, and the end of "The test ..."."""
+_PAST_EVENTS: Final = {
+    FaultKind.SLOW: "after {dependency} was slow",
+    FaultKind.ERRORS: "after errors from {dependency}",
+}
+"""The end of a title instead, if the harm outlasts the fault."""
 _OWN_EVENTS: Final = {
     FaultKind.DOWN: ("when one instance of {service} is cut off", "cut one instance of {service} off from the network"),
     FaultKind.EVICTION: ("when a pod of {service} is evicted", "evicted a pod of {service}, as draining a node does"),
@@ -130,17 +135,20 @@ def describe_action(cell: MatrixCell) -> str:
 
 def _event_phrases(cell: MatrixCell, dependency: str | None) -> tuple[str, str]:
     position = cell.position
-    templates = (_OWN_EVENTS if dependency is None else _EVENTS).get(position.fault, _ANY_EVENT)
+    event, action = (_OWN_EVENTS if dependency is None else _EVENTS).get(position.fault, _ANY_EVENT)
+    is_lasting = cell.harm in _HARMS_THAT_OUTLAST_THE_FAULT
+    if is_lasting and dependency is not None:
+        event = _PAST_EVENTS.get(position.fault, event)
     seconds = None if cell.aftermath is None else format_duration(cell.aftermath.fault_seconds)
     values = {
         "service": position.service,
         "dependency": dependency,
         "event": event_label(position),
-        "when": "after" if cell.harm in _HARMS_THAT_OUTLAST_THE_FAULT else "during",
+        "when": "after" if is_lasting else "during",
         "seconds": seconds or "a few seconds",
         "short_outage": "a short outage" if seconds is None else f"a {seconds} outage",
     }
-    return templates[0].format_map(values), templates[1].format_map(values)
+    return event.format_map(values), action.format_map(values)
 
 
 def describe_impact(cell: MatrixCell) -> str:

@@ -120,7 +120,7 @@ def test_repaired_services_reach_the_cluster() -> None:
 
 def test_a_blocked_cell_names_the_broken_service() -> None:
     cells = [cell_of(broken_report("api-db-down")), replace(untested("api-db-slow"), blocked_by="api")]
-    assert "api may still be broken, so 1 of" in " ".join(matrix_text.build_table(cells).notes)
+    assert "api may still be broken, so 1 test" in " ".join(matrix_text.build_table(cells).notes)
 
 
 def test_a_dependency_that_stays_down_is_the_broken_service() -> None:

@@ -13,7 +13,7 @@ def test_each_card_charts_the_requests_and_the_jobs_of_its_worst_test() -> None:
     page = ParsedHtml(render_suite_run(BUILD_RUN, "html", BUILD_REPORTS))
     plots = [attributes["aria-label"] for _, attributes in page.tags if attributes.get("class") == "plot"]
     assert len(plots) == 2 * len(BUILD_RUN.summary.weaknesses)
-    assert plots[:2] == ["882 good, 0 late, 18 failed", "6 finished of 29"]
+    assert plots[:2] == ["882 good, 0 late, 18 failed", "29 accepted, 6 finished"]
     band = next(attributes for _, attributes in page.tags if attributes.get("class") == "band")
     assert (band["x"], band["width"]) == ("20.00%", "2.00%")
 
