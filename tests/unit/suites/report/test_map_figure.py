@@ -35,3 +35,8 @@ def test_each_service_gets_a_box(links: list[tuple[str, str | None]], service_co
 def test_a_service_that_needs_a_fix_has_no_green_sign() -> None:
     assert "sign passed" in classes([passed("a", None)])
     assert "sign passed" not in classes([passed("a", None), failed("a-b-slow", 1)])
+
+
+def test_the_legend_explains_a_red_box_if_there_is_one() -> None:
+    assert "weak" in classes([failed("a-b-slow", 1)])
+    assert "weak" not in classes([passed("a", "b")])

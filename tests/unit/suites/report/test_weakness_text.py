@@ -118,3 +118,8 @@ def test_only_a_restart_that_has_helped_proves_which_service_was_broken(
 ) -> None:
     result = failed("a-b-down", 1, finding=CellFinding.STAYED_BROKEN, blamed_instead="web", restart_effect=effect)
     assert words in weakness_text.describe_evidence(result)
+
+
+def test_a_title_says_that_a_harm_has_outlasted_a_delay() -> None:
+    (weakness,) = view_of([failed("a-b-slow", 1, finding=CellFinding.STAYED_BROKEN)]).summary.weaknesses
+    assert weakness.title == "a stays broken after b was slow"
