@@ -2,7 +2,7 @@
 
     python benchmarks/cells.py [--against VENV]
 
-Run it as root. It takes about seven minutes for each installation. On a simulated host, a worker takes jobs from Redis,
+Run it as root. It takes about ten minutes for each installation. On a simulated host, a worker takes jobs from Redis,
 and is judged by a URL and an audit. Its link gets the short outage, which has three steps and has to learn the link's
 baseline, and is then slow. A second worker stops at its first error, and is restarted.
 """
@@ -36,7 +36,7 @@ class CellTimes(NamedTuple):
 
 
 def run_cells(venv: Path, worker: str) -> list[dict[str, Any]]:
-    """Run the short outage and the slow cell for a worker on a new host, and return their tasks."""
+    """Run some cells of a worker on a new host, and return their tasks in order."""
     source = Path(job_shop.__file__).read_text()
     with tempfile.TemporaryDirectory() as folder, simulated_hosts(Path(folder), "a") as (host,):
         host.run(
@@ -52,7 +52,8 @@ def run_cells(venv: Path, worker: str) -> list[dict[str, Any]]:
         checks = f"--url {SHOP}/ --audit 'POST {SHOP}/orders/{{record}}' '/orders/{{record}}'"
         restart = f"--allow restartService --restart-command {worker} restart-{worker}"
         host.run(f"raftchaos init --service {worker} {checks} {restart}")
-        result = host.attempt("raftchaos run chaos/experiments/1-* --report report.json 2>&1", timeout=1200)
+        # Only the last experiment, the start during an outage, has the command for a restart.
+        result = host.attempt("raftchaos run chaos/experiments/[19]-* --report report.json 2>&1", timeout=1200)
         report_file = host.folder / "report.json"
         if not report_file.exists():
             sys.exit(result.output)
@@ -71,7 +72,7 @@ def measure(venv: Path) -> list[list[object]]:
     """Return a row for each cell of each worker."""
     rows: list[list[object]] = []
     for worker in ("worker", "stalling-worker"):
-        outage, slow = run_cells(venv, worker)
+        outage, slow, *_ = run_cells(venv, worker)
         for task, next_ms in ((outage, slow["submittedMs"]), (slow, slow["endedMs"])):
             times = times_of(task, next_ms)
             rows.append([str(venv), task["name"], task["verdict"], *map(round, times), round(sum(times))])

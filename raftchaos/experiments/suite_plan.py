@@ -66,12 +66,12 @@ def event_of(dependency: str | None, fault: str) -> CellEvent | None:
 
 
 def find_event(text: str) -> CellEvent | None:
-    """Return the event that a user means by its name or by its kind of fault, in any case and with any separator."""
+    """Return the event that a user means by its name, its column or its kind of fault, however it is spelled."""
 
     def letters(name: str) -> str:
         return "".join(filter(str.isalpha, name)).casefold()
 
-    spellings = {**EVENTS_OF_FAULTS, **{event.value: event for event in CellEvent}}
+    spellings = {**EVENTS_OF_FAULTS, "cut off": CellEvent.ONE_INSTANCE, **{event.value: event for event in CellEvent}}
     return next((event for name, event in spellings.items() if letters(name) == letters(text)), None)
 
 

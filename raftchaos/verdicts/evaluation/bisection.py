@@ -50,18 +50,6 @@ def next_stage(survivals: Sequence[Survival | None]) -> int | None:
     return min(2 * strongest_survived + 2, len(survivals) - 1)
 
 
-def max_stages_run(stage_count: int) -> int:
-    """Return how many stages run in the worst case, for a search with `stage_count` stages."""
-
-    def stages_run(first_breaking: int) -> int:
-        survivals: list[Survival | None] = [None] * stage_count
-        while (index := next_stage(survivals)) is not None:
-            survivals[index] = Survival.SURVIVED if index < first_breaking else Survival.BROKE
-        return stage_count - survivals.count(None)
-
-    return max(stages_run(first_breaking) for first_breaking in range(stage_count + 1))
-
-
 def step_order(progress: Progress, first: int = 0) -> Iterator[int]:
     """Yield the indexes of an experiment's steps in the order in which they run, beginning at `first`.
 

@@ -9,7 +9,7 @@ from raftchaos.experiments.reasons.execution import BreakingPoint, DependencyUse
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.reasons.steady_state import FaultsSurvived, MultiStepExposure
 from raftchaos.faults.spec.resolved import StepStage
-from raftchaos.verdicts.evaluation.bisection import Bracket, bracket_of, max_stages_run, next_stage
+from raftchaos.verdicts.evaluation.bisection import Bracket, bracket_of, next_stage
 from tests.support.core.state_machine_driver import (
     PROBE_FAILED,
     PROBE_PASSED,
@@ -40,7 +40,7 @@ def test_it_finds_every_breaking_point(stages: int) -> None:
         order, bracket = bisect(stages, breaks)
         assert bracket == (breaks - 1, breaks, -1)
         assert order[0] == 0
-        assert len(order) <= max_stages_run(stages) <= 2 * stages.bit_length()
+        assert len(order) <= 2 * stages.bit_length()
 
 
 def test_it_gallops_and_then_bisects() -> None:
