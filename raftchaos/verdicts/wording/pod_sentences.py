@@ -3,7 +3,7 @@
 import re
 from typing import Final, assert_never
 
-from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, incident_of
+from raftchaos.experiments.reasons.service import ServiceCause, ServiceFinding, WatcherFinding, incident_of
 from raftchaos.probes.results.pod_incidents import FailedProbe, IncidentKind, PodIncident, ProbeHandler, ProbeOutcome
 from raftchaos.reports import fixes
 
@@ -69,6 +69,8 @@ def advise_on_incident(finding: ServiceFinding, dependency: str) -> str | None:
         case IncidentKind.LIVENESS:
             problem = f"A liveness probe must not need {dependency}, since a restart does not bring that back."
             return _advise_on_probe(incident, problem, dependency)
+        case IncidentKind.READINESS if _has_waited_with_other_routes(incident, finding):
+            return None
         case IncidentKind.READINESS:
             problem = f"If the readiness probe needs {dependency}, all pods leave the Service at once."
             return _advise_on_probe(incident, problem, dependency)
@@ -105,6 +107,13 @@ def manifest_fragment(incident: PodIncident) -> str | None:
     if quantity is None or incident.resource not in ("memory", "ephemeral-storage"):
         return None
     return f"resources: {{limits: {{{incident.resource}: {2 * int(quantity[1])}{quantity[2]}}}}}"
+
+
+def _has_waited_with_other_routes(incident: PodIncident, finding: ServiceFinding) -> bool:
+    """Return whether a probe timed out in a pod that was itself seen to stall routes without the dependency."""
+    has_timed_out = incident.failed_probe is not None and incident.failed_probe.outcome is ProbeOutcome.TIMEOUT
+    is_seen_in_pod = not isinstance(finding, WatcherFinding)
+    return has_timed_out and is_seen_in_pod and finding.cause is ServiceCause.UNRELATED_ROUTE_SUFFERED
 
 
 def _advise_on_probe(incident: PodIncident, problem: str, dependency: str) -> str:

@@ -53,6 +53,13 @@ def test_a_probe_that_timed_out_may_have_waited_for_a_worker() -> None:
     assert "a timeout or a deadline" in str(advise_on_finding(finding(timed_out)))
 
 
+def test_a_readiness_probe_that_waited_like_the_other_routes_is_not_the_cause() -> None:
+    cause = ServiceCause.UNRELATED_ROUTE_SUFFERED
+    timed_out = replace(UNREADY, failed_probe=replace(PROBE, outcome=ProbeOutcome.TIMEOUT))
+    assert advise_on_finding(finding(timed_out, cause)) == advise_on_finding(finding(None, cause))
+    assert "readinessProbe" in str(advise_on_finding(finding(UNREADY, cause)))
+
+
 @pytest.mark.parametrize(
     ("incident", "fragment"),
     [
