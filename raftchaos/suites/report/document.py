@@ -59,6 +59,7 @@ def run_document(view: SuiteRunView, reports: Sequence[TaskReport]) -> model.Doc
         Section("The details of each test", details),
         _missing_details(view, reports),
     ]
+    top_sentence = summary_text.main_sentence(view)
     verdict = summary_text.run_verdict(view.exit_code)
     return model.Document(
         subject=view.suite,
@@ -66,10 +67,10 @@ def run_document(view: SuiteRunView, reports: Sequence[TaskReport]) -> model.Doc
         kind="Resilience test of the suite",
         conclusion=model.Conclusion(
             verdict,
-            summary_text.main_sentence(view),
+            top_sentence,
             details=[
                 Paragraph(summary_text.change_sentence(view) or "", "subtitle"),
-                *weakness_cards.lead(summary.weaknesses),
+                *weakness_cards.lead(summary.weaknesses, top_sentence),
                 *_paragraphs(summary_text.run_notes(view), "caveat"),
             ],
             aside=map_figure.overview(summary.links, weak_services),

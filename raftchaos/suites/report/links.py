@@ -4,6 +4,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 
 from raftchaos.client.messages.suite_summary import LinkResult, LinkStatus
+from raftchaos.cluster.state.seen_services import SeenServices
 from raftchaos.experiments.cells import CellStatus, MatrixCell
 from raftchaos.experiments.suites import SystemPart
 
@@ -22,6 +23,18 @@ def link_results(cells: Sequence[MatrixCell], untested: Sequence[SystemPart] = (
     return sorted(
         results, key=lambda link: (urgency[link.status], link.service, link.dependency is None, link.dependency)
     )
+
+
+def omitted_links(cells: Sequence[MatrixCell], seen: SeenServices) -> list[SystemPart]:
+    """Return the calls among the services of some cells that have no cell, without which the map would mislead."""
+    tested = {(cell.position.service, cell.position.dependency) for cell in cells}
+    names = {name for link in tested for name in link if name is not None}
+    return [
+        SystemPart(name, link.dependency)
+        for name in sorted(names & seen.keys())
+        for link in seen[name].links
+        if link.dependency in names and (name, link.dependency) not in tested
+    ]
 
 
 def _result(service: str, dependency: str | None, cells: Sequence[MatrixCell]) -> LinkResult:

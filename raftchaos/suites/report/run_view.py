@@ -13,6 +13,7 @@ from raftchaos.experiments.suites import StopReason, SuiteCounts, SuiteRunStatus
 from raftchaos.suites.judging.history import position_of
 from raftchaos.suites.judging.standing import grounds_of_task
 from raftchaos.suites.report.cell_text import with_words
+from raftchaos.suites.report.links import omitted_links
 from raftchaos.suites.report.summary import summarize
 from raftchaos.suites.report.summary_text import run_headline
 from raftchaos.suites.runs.check_trial import failed_check
@@ -49,6 +50,7 @@ def _view(
     keys = {entry.experiment: key_of(entry) for entry in run.entries}
     cells = [_with_words(state, cell, keys[cell.experiment]) for cell in plain_cells]
     comparison = run.comparison or Comparison()
+    without_cells = (*comparison.untested, *omitted_links(cells, state.seen_services))
     earlier_runs = _earlier_rows(state, run)
     gone = gone_experiments(run)
     kept_entries = [entry for entry in run.entries if entry.result is not None and entry.attempts == 0]
@@ -67,7 +69,7 @@ def _view(
         is_attended=run.options.is_attended,
         window_ends_ms=run.window_ends_ms,
         progress=_progress(state, run, now_ms) if run.outcome is None else None,
-        summary=summarize(_row(run, counts), cells, earlier_runs, comparison.untested),
+        summary=summarize(_row(run, counts), cells, earlier_runs, without_cells),
         has_details=bool(run.entries),
         cells=tuple(cells),
         other_experiments=tuple(map(_other, other_entries)),

@@ -35,7 +35,7 @@ def summarize(
 
     Args:
         earlier_runs: Those of the same suite, oldest first.
-        untested: The services and links that the suite does not know.
+        untested: The services and links that the map shows although they have no cell.
     """
     # A trend of the earlier runs alone would make a run without a result look as good as they were.
     trend_runs = [] if _trend_point(run) is None else [*earlier_runs, run]

@@ -25,8 +25,8 @@ def anchor_of(number: int) -> str:
     return f"weakness-{number}"
 
 
-def lead(weaknesses: Sequence[Weakness]) -> list[Block]:
-    """Return the harm and the fix of the weakness that the top sentence names, and the titles of the next ones."""
+def lead(weaknesses: Sequence[Weakness], top_sentence: str) -> list[Block]:
+    """Return the worst weakness with its fix, and the titles of the next ones. The top sentence may have its title."""
     open_weaknesses = [weakness for weakness in weaknesses if not weakness.is_accepted]
     if not open_weaknesses:
         return []
@@ -40,7 +40,8 @@ def lead(weaknesses: Sequence[Weakness]) -> list[Block]:
     story = Paragraph(
         (Span(worst.action, "action"), " ", worst.impact, " ", model.Link("See the evidence", anchor_of(1)))
     )
-    blocks = [story, *_advice(worst), BulletList(titles, "further")]
+    title = Paragraph("" if worst.title in top_sentence else f"{worst.title}.", "subtitle")
+    blocks = [title, story, *_advice(worst), BulletList(titles, "further")]
     return [model.HtmlOnly(model.Group(blocks, "lead"))]
 
 

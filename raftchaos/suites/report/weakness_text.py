@@ -183,8 +183,9 @@ def _describe_whole_task(cell: MatrixCell) -> str:
     if not requests.bad:
         return f"None of {_requests(cell, requests.total)} failed or was late."
     wait_ms = None if cell.figures is None else cell.figures.longest_wait_ms
-    wait = f" The longest waited {format_duration(wait_ms / 1000)}." if wait_ms and cell.harm is Harm.HUNG else ""
-    return f"{_bad_requests(cell, requests)}.{wait}"
+    if wait_ms and cell.harm is Harm.HUNG:  # A client may have given up before the service did.
+        return f"{_bad_requests(cell, requests)}. The longest waited at least {format_duration(wait_ms / 1000)}."
+    return f"{_bad_requests(cell, requests)}."
 
 
 def _describe_audit(audit: AuditCounts | None) -> str:

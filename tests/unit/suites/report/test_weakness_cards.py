@@ -2,6 +2,7 @@
 
 from msgspec.structs import replace
 
+from raftchaos.client.messages.suites import SuiteProgress
 from raftchaos.experiments.cells import CellFigures, CellPosition, FaultKind
 from raftchaos.suites.report.formats import render_suite_run
 from tests.support.html import HOSTILE_TEXT, ParsedHtml
@@ -23,6 +24,13 @@ def test_every_link_within_the_page_leads_somewhere() -> None:
     targets = {attributes["href"] for attributes in tags if "href" in attributes}
     assert "#weakness-3" in targets
     assert targets <= {f"#{attributes['id']}" for attributes in tags if "id" in attributes}
+
+
+def test_the_top_of_an_unfinished_run_also_names_the_worst_weakness_once() -> None:
+    unfinished = replace(BUILD_RUN, progress=SuiteProgress(done=3, total=9, remaining_seconds=60))
+    for view in (BUILD_RUN, unfinished):
+        top, _, _ = ParsedHtml(render_suite_run(view, "html")).text.partition("Who calls whom")
+        assert top.count(view.summary.weaknesses[0].title) == 1
 
 
 def test_a_report_without_a_timeline_has_a_card_without_a_chart() -> None:
