@@ -1,7 +1,7 @@
 """Adds a watch of the running system to what earlier watches have seen, and resolves the names that users write.
 
 A watch is evidence only of what it has seen. So a link, its traffic, its lasting connections, its protocol and its
-host name all stay known when a later watch misses them.
+host name all stay known when a later watch misses them. So do the instances on a node that did not answer.
 """
 
 import copy
@@ -51,11 +51,14 @@ def remember(
         for name, earlier in seen.items()
         if name not in running
     }
+    missing_nodes = {missing.name for missing in service_map.missing_nodes}
     for name, service in running.items():
         links = links_by_service[name]
         if name not in under_test:
             # Behind a proxy, the packets go to that instead, so a fault on the dependency would miss them.
             known = _seen_service(service, [link for link in links if link.proxy is None], seen.get(name), day)
+            if name in seen:
+                known = _with_unseen_instances(known, seen[name], missing_nodes)
             updated[name] = _with_other_calls(known, (link for link in links if link.proxy is not None))
         elif name in seen:
             updated[name] = _with_other_calls(seen[name], (link for link in links if link.dependency in running))
@@ -125,6 +128,26 @@ def _seen_service(
         unix_sockets=_unix_sockets(service, earlier),
         server_program=service.server_program,
     )
+
+
+def _with_unseen_instances(service: SeenService, earlier: SeenService, missing_nodes: set[str]) -> SeenService:
+    """Return a service with the instances, of its own and of its dependencies, that missing nodes may still have."""
+    earlier_links = {link.dependency: link for link in earlier.links}
+    links = []
+    for link in service.links:
+        known = earlier_links.get(link.dependency, link)
+        if unseen := missing_nodes.intersection(known.server_nodes):
+            nodes = tuple(sorted(unseen.union(link.server_nodes)))
+            count = max(link.instance_count, known.instance_count)
+            links.append(replace(link, server_nodes=nodes, instance_count=count))
+        else:
+            links.append(link)
+    service = replace(service, links=tuple(links))
+    if unseen := missing_nodes.intersection(earlier.nodes):
+        # The node of `container` stays the first.
+        nodes = (*service.nodes, *sorted(unseen))
+        return replace(service, nodes=nodes, instance_count=max(service.instance_count, earlier.instance_count))
+    return service
 
 
 def _with_other_calls(service: SeenService, links: Iterable[ServiceLink]) -> SeenService:

@@ -7,10 +7,11 @@ from raftchaos.cluster.state.seen_services import SeenServices
 from raftchaos.common import limits
 from raftchaos.common.network.tcp_address import TcpAddress
 from raftchaos.common.records.record import pack
+from raftchaos.common.schema.api_body import MissingNode
 from raftchaos.faults.results.service_map import ServiceLink, ServiceMap
 from raftchaos.suites.planning.discovery_memory import DAY_MS, SeenSystem, memory_commands, remember
 from tests.support.core.suite_cluster import system_of
-from tests.support.service_maps import NOW_MS, map_of_links, seen_service, service_link
+from tests.support.service_maps import NOW_MS, map_of_links, mapped_service, seen_service, service_link
 
 NAME = "db.example:5432"
 
@@ -57,6 +58,16 @@ def test_a_service_is_gone_only_after_a_watch_that_would_have_seen_it() -> None:
     assert not after(first, replace(without, other_names=("shop",)))["shop"].is_gone
     assert after(first, without)["shop"].is_gone
     assert after(first, without, first)["shop"] == after(first)["shop"]
+
+
+@pytest.mark.parametrize(("missing", "count"), [("b", 2), ("c", 1)])
+def test_the_instances_on_a_node_that_did_not_answer_stay_known(missing: str, count: int) -> None:
+    link = service_link("shop", "db", dependency_nodes=("a", "b"), instance_count=2)
+    whole = replace(map_of_links(link), services=(mapped_service("db", "ab"), mapped_service("shop")))
+    partial = replace(map_of_links("shop db"), missing_nodes=(MissingNode(missing, "it is busy"),))
+    seen = after(whole, partial, partial)
+    assert (seen["db"].instance_count, len(seen["db"].nodes), seen["shop"].links[0].instance_count) == (count,) * 3
+    assert after(whole, partial, map_of_links("shop db"))["db"].instance_count == 1
 
 
 def test_a_watch_that_adds_nothing_writes_nothing_until_the_next_day() -> None:
