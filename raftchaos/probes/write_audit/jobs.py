@@ -81,6 +81,10 @@ class JobTracker:
             del self._jobs[number]
         del self._numbers[:end]
 
+    def forget_read_delay(self) -> None:
+        """Read the waiting jobs in the next pass, however young. A delay that was learned under a fault is too long."""
+        self._read_delay = 0.0
+
     def on_found(self, numbers: Iterable[int]) -> None:
         """Record that these jobs are done. Those that are not waiting are ignored."""
         for number in numbers:

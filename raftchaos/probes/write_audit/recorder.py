@@ -79,8 +79,8 @@ class _Round:
     last_number_under_faults: int = 0
     recovery_deadline: float = 0.0
     """The time of the event loop by which the store must have recovered."""
-    accepts_writes_again: bool = False
-    """Whether a write that began after the faults has been confirmed."""
+    accepts_writes_since: float | None = None
+    """The time at which the first write that began after the faults was confirmed, or None if none has been."""
     last_verified_number: int | None = None
     """The last write that was compared with the store, or None if no comparison has succeeded."""
     is_finished: bool = False
@@ -231,8 +231,8 @@ class WriteAuditRecorder:
             is_confirmed = failure is None
         finally:
             self._write_log.end_write(number, self._elapsed_seconds(), confirmed=is_confirmed)
-        if is_confirmed and is_after_faults:
-            own_round.accepts_writes_again = True
+        if is_confirmed and is_after_faults and own_round.accepts_writes_since is None:
+            own_round.accepts_writes_since = self._elapsed_seconds()
         if is_confirmed and self._assignment.follows_jobs and number <= limits.MAX_AUDITED_WRITES:
             self._jobs.add(number, sent_at)
         self._count_write(failure)
@@ -307,6 +307,7 @@ class WriteAuditRecorder:
         That is so once a job that was accepted after all of them is done, and none of them has finished for
         `settle_seconds`.
         """
+        self._jobs.forget_read_delay()
         waiting_count = self._jobs.count_waiting(numbers)
         last_change_at = self._elapsed_seconds()
         while waiting_count:
@@ -326,9 +327,10 @@ class WriteAuditRecorder:
         # A store that does not recover is reported by the load's recovery check, but its records are still read.
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout_at(own_round.recovery_deadline):
-                while not self._has_recovered(own_round):  # noqa: ASYNC110 - It depends on writes and on reads.
+                while self._recovered_at(own_round) is None:  # noqa: ASYNC110 - It depends on writes and on reads.
                     await asyncio.sleep(_POLL_SECONDS)
-        await asyncio.sleep(self._audit_spec.settle_seconds)
+        recovered_at = self._recovered_at(own_round) or self._elapsed_seconds()
+        await asyncio.sleep(recovered_at + self._audit_spec.settle_seconds - self._elapsed_seconds())
         last_number = min(self._write_log.last_number, limits.MAX_AUDITED_WRITES)
         overflow_failure = TooManyWrites(last_number) if self._write_log.last_number > last_number else None
         while not self._write_log.all_ended(last_number):  # noqa: ASYNC110 - Every write has a timeout.
@@ -349,10 +351,12 @@ class WriteAuditRecorder:
             failure=failure or overflow_failure,
         )
 
-    def _has_recovered(self, own_round: _Round) -> bool:
-        """Return whether the store has confirmed a write since the faults, and has finished a job if it has jobs."""
-        finishes_jobs = (self._jobs.last_done_at or 0.0) > (own_round.faults_ended_at or 0.0)
-        return own_round.accepts_writes_again and (finishes_jobs or not self._assignment.follows_jobs)
+    def _recovered_at(self, own_round: _Round) -> float | None:
+        """Return since when the store confirms writes again, and finishes jobs if it has any, or None until then."""
+        if own_round.accepts_writes_since is None or not self._assignment.follows_jobs:
+            return own_round.accepts_writes_since
+        done_at = self._jobs.last_done_at or 0.0
+        return max(done_at, own_round.accepts_writes_since) if done_at > (own_round.faults_ended_at or 0.0) else None
 
     async def _verify(self, own_round: _Round, numbers: range) -> tuple[WriteAuditFindings | None, ProbeFailure | None]:
         """Read back the records with these numbers. Return the findings, or a failure if the result is inconclusive.

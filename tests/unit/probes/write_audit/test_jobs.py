@@ -78,3 +78,12 @@ async def test_only_overtaken_jobs_are_forgotten() -> None:
     await queue.run_until(20)
     queue.tracker.forget_overtaken(below=21)
     assert (queue.tracker.count_waiting(), queue.tracker.count_waiting(range(11, 21))) == (10, 10)
+
+
+async def test_the_last_jobs_need_not_wait_for_the_delay_of_a_fault() -> None:
+    queue = Queue(lambda number: number + (4 if number < 20 else 0.1))
+    await queue.run_until(30)
+    assert queue.tracker.count_waiting() > 1
+    queue.tracker.forget_read_delay()
+    await queue.run_until(31)
+    assert queue.tracker.count_waiting() == 0
