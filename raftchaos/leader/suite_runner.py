@@ -213,8 +213,10 @@ class SuiteRunner:
             LOGGER.exception("could not watch the running system for a suite")
             return None
         under_test |= turns.services_under_test(self._peer.state)
+        state = self._peer.state
+        nodes = state.nodes.values()
         try:
-            for command in memory_commands(self._peer.state.seen_services, service_map, self._now_ms(), under_test):
+            for command in memory_commands(state.seen_services, service_map, self._now_ms(), under_test, nodes):
                 await self._peer.write(command)
         except (Refused, UsageError) as error:  # Another watch would be refused too.
             LOGGER.warning("could not store what a suite has seen of the running system: %s", error.message)

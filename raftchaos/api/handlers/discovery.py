@@ -41,7 +41,8 @@ async def watch_and_remember(context: Context, seconds: int) -> ServiceMap:
     """Watch the running system, and return its map once the replicated state holds what is new in it."""
     watched = await context.services.service_mapper.service_map(seconds)
     await await_write(context, context.services.read_barrier())
-    commands = memory_commands(context.services.state.seen_services, watched, context.now_ms())
+    state = context.services.state
+    commands = memory_commands(state.seen_services, watched, context.now_ms(), nodes=list(state.nodes.values()))
     # A command without a caller is not audited. These record no decision of anybody.
     for command in await compute_view(lambda: list(commands)):
         with CALLER.set(None):

@@ -1,7 +1,7 @@
 """Adds a watch of the running system to what earlier watches have seen, and resolves the names that users write.
 
 A watch is evidence only of what it has seen. So a link, its traffic, its lasting connections, its protocol and its
-host name all stay known when a later watch misses them. So do the instances on a node that did not answer.
+host name all stay known when a later watch misses them. So do the instances on a live node that did not answer.
 """
 
 import copy
@@ -12,6 +12,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.registry import Node, NodeStatus
 from raftchaos.cluster.state.seen_services import SeenLink, SeenService, SeenServices
 from raftchaos.cluster.state_machine.commands import RecordSeenServices
 from raftchaos.common import limits
@@ -34,12 +35,17 @@ _MAX_COMMAND_BYTES: Final = limits.MAX_COMMAND_BYTES // 2
 
 
 def remember(
-    seen: SeenServices, service_map: ServiceMap, now_ms: int, under_test: Collection[str] = ()
+    seen: SeenServices,
+    service_map: ServiceMap,
+    now_ms: int,
+    under_test: Collection[str] = (),
+    nodes: Iterable[Node] = (),
 ) -> dict[str, SeenService]:
     """Return what is known of all services after a further watch.
 
     Args:
         under_test: The services that may have felt a fault. The watch adds only which services they have called.
+        nodes: The nodes of the cluster. The instances on one that has failed are forgotten.
     """
     day = now_ms // DAY_MS
     links_by_service: dict[str | None, list[ServiceLink]] = defaultdict(list)
@@ -52,6 +58,7 @@ def remember(
         if name not in running
     }
     missing_nodes = {missing.name for missing in service_map.missing_nodes}
+    missing_nodes -= {node.name for node in nodes if node.status is NodeStatus.FAILED}
     for name, service in running.items():
         links = links_by_service[name]
         if name not in under_test:
@@ -66,12 +73,16 @@ def remember(
 
 
 def memory_commands(
-    seen: SeenServices, service_map: ServiceMap, now_ms: int, under_test: Collection[str] = ()
+    seen: SeenServices,
+    service_map: ServiceMap,
+    now_ms: int,
+    under_test: Collection[str] = (),
+    nodes: Iterable[Node] = (),
 ) -> Iterator[RecordSeenServices]:
     """Yield the commands that store what `remember` adds. There are none if a watch has seen nothing new that day."""
     batch: list[SeenService] = []
     batch_bytes = 0
-    for service in remember(seen, service_map, now_ms, under_test).values():
+    for service in remember(seen, service_map, now_ms, under_test, nodes).values():
         if service == seen.get(service.name):
             continue
         size = len(pack(service))

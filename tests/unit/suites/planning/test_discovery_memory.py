@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from raftchaos.cluster.state.registry import Node, NodeStatus
 from raftchaos.cluster.state.seen_services import SeenServices
 from raftchaos.common import limits
 from raftchaos.common.network.tcp_address import TcpAddress
@@ -68,6 +69,8 @@ def test_the_instances_on_a_node_that_did_not_answer_stay_known(missing: str, co
     seen = after(whole, partial, partial)
     assert (seen["db"].instance_count, len(seen["db"].nodes), seen["shop"].links[0].instance_count) == (count,) * 3
     assert after(whole, partial, map_of_links("shop db"))["db"].instance_count == 1
+    failed = Node(missing, 1, "", "", "", NodeStatus.FAILED)
+    assert remember(seen, partial, NOW_MS, nodes=[failed])["db"].instance_count == 1
 
 
 def test_a_watch_that_adds_nothing_writes_nothing_until_the_next_day() -> None:
