@@ -51,7 +51,8 @@ class Submissions:
     async def resolve_pods(self, orchestration: ResolvedOrchestration) -> ResolvedOrchestration:
         """Return the experiment with the pods that its selectors match now, or the nodes that run its services."""
         orchestration = await self._service_lookup.resolve_nodes(orchestration)
-        return await self._watcher_placement.place(await resolve_pods(orchestration, self._peer.state.nodes))
+        busy_uids = await self._service_lookup.busy_pods(orchestration)
+        return await self._watcher_placement.place(await resolve_pods(orchestration, self._peer.state.nodes, busy_uids))
 
     async def check_targets(self, task: str, orchestration: ResolvedOrchestration) -> DryRunDetails:
         """Dry-run a task on its target nodes, and return the actions that each step would take.

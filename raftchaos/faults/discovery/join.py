@@ -37,6 +37,8 @@ from raftchaos.faults.results.service_map import (
 
 _PORT_FORWARDERS: Final = frozenset({"docker", "docker-proxy"})
 """The unit and the program that relay a published port. Their calls to containers repeat those of the real clients."""
+_MAX_BUSY_PODS: Final = 8
+"""An experiment needs only a few to choose from, and a map should not grow with the number of pods."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)
@@ -71,6 +73,7 @@ class _ResolvedCall(NamedTuple):
     node: str
     call: OutboundCall
     server: _Server
+    pod_uid: str | None
 
 
 def join_inventories(
@@ -92,8 +95,10 @@ def join_inventories(
     host_names = _shared_host_names(networks)
     calls_by_link = defaultdict(list)
     for network in networks:
+        pod_uids = {service.name: service.pod_uid for service in network.services}
         for call in network.calls:
             client = _client_of(call, network)
+            pod_uid = None if client is None else pod_uids.get(client)
             host_name = call.host_name or call.inferred_host_name or host_names.get((client, call.destination))
             for server in index.find_servers_behind_proxies(call.destination, network):
                 if _is_dependency(client, call, server):
@@ -101,7 +106,7 @@ def join_inventories(
                     visible_server = _with_host_name(visible_server, host_name, call.destination)
                     kind = None if visible_server.is_host_name else visible_server.kind
                     link_key = (client, visible_server.name, kind, visible_server.port, server.proxy)
-                    calls_by_link[link_key].append(_ResolvedCall(network.node, call, visible_server))
+                    calls_by_link[link_key].append(_ResolvedCall(network.node, call, visible_server, pod_uid))
     services = _describe_services(networks, {client for client, *_ in calls_by_link})
     by_name = {service.name: service for service in services}
     links = [_describe_link(client, calls, by_name) for (client, *_), calls in calls_by_link.items()]
@@ -351,6 +356,8 @@ def _describe_link(
     protocol = name_protocol([call for _, call in calls], server.product, server.port, is_one_host=server.is_host_name)
     known_server = services.get(server.name) if server.kind is DependencyKind.SERVICE else None
     instance_count, choice = find_choice(calls, known_server, server.product, server.port)
+    busy_calls = (each for each in resolved_calls if each.call.is_in_use)
+    busy_pod_uids = sorted({each.pod_uid for each in busy_calls if each.pod_uid is not None})
     return ServiceLink(
         service=client,
         nodes=tuple(sorted({node for node, _ in calls})),
@@ -373,6 +380,7 @@ def _describe_link(
         proxy=server.proxy,
         host_names=tuple(sorted({call.host_name for _, call in calls if call.host_name})),
         cluster_host_name=min((each.cluster_host_name for each in servers if each.cluster_host_name), default=None),
+        busy_pod_uids=tuple(busy_pod_uids[:_MAX_BUSY_PODS]),
     )
 
 

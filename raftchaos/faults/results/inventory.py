@@ -179,6 +179,11 @@ class OutboundCall(ApiObject, frozen=True, kw_only=True):
         """Whether a connection may stay open between requests."""
         return self.open_connections > self.brief_connections
 
+    @property
+    def is_in_use(self) -> bool:
+        """Whether the client has connected during the watch, or may have used a connection."""
+        return self.new_connections > 0 or self.open_connections > self.quiet_connections
+
 
 class LocalProxy(ApiObject, frozen=True, kw_only=True):
     """A proxy of the node's peer."""

@@ -122,6 +122,8 @@ class ServiceLink(ApiObject, frozen=True, kw_only=True):
     """The most name servers that a client has, if one was seen to look up the dependency."""
     cluster_host_name: str | None = None
     """The DNS name of the Kubernetes Service whose ClusterIP the clients dialed, such as db.shop.svc."""
+    busy_pod_uids: tuple[str, ...] = ()
+    """Some of the client's pods that were seen to use the link during the watch."""
 
     @property
     def has_lasting_connections(self) -> bool:

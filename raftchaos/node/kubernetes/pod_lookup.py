@@ -1,8 +1,8 @@
 """Resolves the pod rules of an experiment to concrete Kubernetes pods.
 
 A *pod rule* selects pods by namespace, labels, service or name. The Kubernetes API server lists the pods that match a
-rule. The targets are chosen among the pods that are running and have opted in to faults. The choice depends on the
-experiment's seed, so it is reproducible.
+rule. The targets are chosen among the pods that are running and have opted in to faults. Among equally busy pods, the
+choice depends on the experiment's seed, so it is reproducible.
 
 A pod can be targeted only if a peer runs on the pod's Kubernetes node. On a node that is dedicated to the control
 plane, the pod or the node must also be selected by name.
@@ -76,11 +76,14 @@ class Workloads(NamedTuple):
     services: Sequence[Json]
 
 
-async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]) -> ResolvedOrchestration:
+async def resolve_pods(
+    orchestration: ResolvedOrchestration, nodes: Mapping[str, Node], busy_uids: frozenset[str] = frozenset()
+) -> ResolvedOrchestration:
     """Return the experiment with the pods that its rules select now, preferring pods that it already targets.
 
     Args:
         nodes: The raftchaos cluster's records of its peers, by peer name. These are not Kubernetes nodes.
+        busy_uids: The pods to prefer if the experiment has none yet.
 
     Raises:
         Refused: If a rule selects no pods, or the user who submitted the experiment lacks access to the pods.
@@ -108,7 +111,7 @@ async def resolve_pods(orchestration: ResolvedOrchestration, nodes: Mapping[str,
         ) from None
     try:
         async with asyncio.timeout(_LOOKUP_TIMEOUT_SECONDS):
-            return await asyncio.to_thread(_resolve_steps, server, orchestration, dict(nodes))
+            return await asyncio.to_thread(_resolve_steps, server, orchestration, dict(nodes), busy_uids)
     except TimeoutError:
         raise ApiServerFailed(f"the API server did not list the pods within {_LOOKUP_TIMEOUT_SECONDS:.0f} s") from None
 
@@ -130,14 +133,14 @@ def _peer_by_kubernetes_node(nodes: Mapping[str, Node]) -> dict[str, str]:
 
 
 def _resolve_steps(
-    server: Kubernetes, orchestration: ResolvedOrchestration, nodes: Mapping[str, Node]
+    server: Kubernetes, orchestration: ResolvedOrchestration, nodes: Mapping[str, Node], busy_uids: frozenset[str]
 ) -> ResolvedOrchestration:
     """Return the experiment with the target pods of each step filled in."""
     authorize_requests(server, orchestration)
     peers = _peer_by_kubernetes_node(nodes)
     fetch_workloads = cache(partial(_fetch_workloads, server))
     pods_by_rule: dict[tuple[bytes, bool, tuple[str, ...]], list[Pod]] = {}
-    preferred_uids = frozenset(pod.uid for step in orchestration.steps for pod in step.pods)
+    preferred_uids = frozenset(pod.uid for step in orchestration.steps for pod in step.pods) or busy_uids
     steps = []
     for step in orchestration.steps:
         pods_by_uid: dict[str, Pod] = {}

@@ -1,4 +1,4 @@
-"""Prefers the nodes on which a link is in use, if an experiment may choose among those that run a service.
+"""Prefers the nodes and the pods on which a link is in use, if an experiment may choose among those that run a service.
 
 A fault on a standby, or a restart of a server that the service does not call, would show nothing. The link is the one
 that the experiment's `service` probe watches. If it is not seen anywhere, no node is preferred.
@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.experiments.statuses import CoordinationMode
-from raftchaos.faults.results.service_map import ServiceMap
+from raftchaos.faults.results.service_map import ServiceLink, ServiceMap
 from raftchaos.probes.spec.resolved import ResolvedProbe
 
 
@@ -25,10 +25,7 @@ def with_link_nodes(experiment: ResolvedOrchestration, service_map: ServiceMap) 
     tested = _link_probe(experiment)
     if tested is None:
         return experiment
-    clients = _full_names(service_map, tested.watched_service)
-    servers = _full_names(service_map, tested.watched_dependency)
-    links = [link for link in service_map.links if link.service in clients]
-    links = [link for link in links if not servers.isdisjoint({link.dependency, *map(str, link.addresses)})]
+    links = _watched_links(tested, service_map)
     links = [link for link in links if not link.is_idle] or links
     client_nodes = {node for link in links for node in link.nodes}
     if (count := _target_count(experiment)) is not None and experiment.service_nodes is not None:
@@ -47,6 +44,29 @@ def with_link_nodes(experiment: ResolvedOrchestration, service_map: ServiceMap) 
         for probe in experiment.steady_state
     ]
     return replace(experiment, steady_state=tuple(probes))
+
+
+def has_choice_of_pods(experiment: ResolvedOrchestration) -> bool:
+    """Return whether an experiment has yet to choose its pods, and expects to leave others of their service alone."""
+    has_pods = any(step.pods for step in experiment.steps)
+    watches_others = any(watcher.watch_role == "otherInstances" for watcher in experiment.watchers)
+    return experiment.targets_pods and watches_others and not has_pods
+
+
+def find_busy_pods(experiment: ResolvedOrchestration, service_map: ServiceMap) -> frozenset[str]:
+    """Return the UIDs of pods that use the watched link. A client that keeps its connection leaves the others idle."""
+    links = (link for probe in experiment.tested_probes for link in _watched_links(probe, service_map))
+    return frozenset(uid for link in links for uid in link.busy_pod_uids)
+
+
+def _watched_links(probe: ResolvedProbe, service_map: ServiceMap) -> list[ServiceLink]:
+    """Return the links from a probe's service to its dependency, or to any if it names none."""
+    clients = _full_names(service_map, probe.watched_service)
+    links = [link for link in service_map.links if link.service in clients]
+    if probe.watched_dependency is None:
+        return links
+    servers = _full_names(service_map, probe.watched_dependency)
+    return [link for link in links if not servers.isdisjoint({link.dependency, *map(str, link.addresses)})]
 
 
 def _link_probe(experiment: ResolvedOrchestration) -> ResolvedProbe | None:

@@ -26,7 +26,7 @@ from raftchaos.faults.results.service_map import ServiceMap
 from raftchaos.faults.selection.lookup import find_instances, omitted_name, unknown_name
 from raftchaos.node.context import PeerContext
 from raftchaos.node.kubernetes.workload_targets import target_workloads
-from raftchaos.node.services.link_nodes import has_choice_of_nodes, with_link_nodes
+from raftchaos.node.services.link_nodes import find_busy_pods, has_choice_of_nodes, has_choice_of_pods, with_link_nodes
 from raftchaos.probes.spec.resolved import ResolvedProbe, SourcePolicy
 
 TIMEOUT_SECONDS: Final = 4.0
@@ -275,6 +275,12 @@ class ServiceLookup:
         if has_choice_of_nodes(orchestration) and (service_map := await self._recent_service_map()):
             return with_link_nodes(orchestration, service_map)
         return orchestration
+
+    async def busy_pods(self, orchestration: ResolvedOrchestration) -> frozenset[str]:
+        """Return the UIDs of the pods in which the experiment's faults would meet traffic, as far as that is known."""
+        if has_choice_of_pods(orchestration) and (service_map := await self._recent_service_map()):
+            return find_busy_pods(orchestration, service_map)
+        return frozenset()
 
     async def _recent_service_map(self) -> ServiceMap | None:
         if self._recent_map is None or time.monotonic() - self._recent_map[0] > _MAP_MAX_AGE_SECONDS:

@@ -146,6 +146,15 @@ def test_the_instances_of_a_dependency_share_one_link() -> None:
     assert links(inventories) == [("nginx", "shop", ("b", "c"))]
 
 
+def test_a_link_names_the_pods_that_use_it() -> None:
+    busy = replace(call("web", "192.0.2.1", namespace=CONTAINER), new_connections=0, open_connections=1)
+    inventories = {
+        uid: node(number, [replace(server("web", namespace=CONTAINER), pod_uid=uid)], [each])
+        for number, (uid, each) in enumerate([("busy", busy), ("quiet", replace(busy, quiet_connections=1))], 1)
+    }
+    assert [link.busy_pod_uids for link in join_inventories(inventories).links] == [("busy",)]
+
+
 def test_observed_http_overrides_a_guess() -> None:
     observed = replace(call("shop", "192.0.2.1", 6379), protocols=(WireProtocol.HTTP,))
     service_map = join_inventories({"a": node(1, calls=[observed, call("worker", "192.0.2.1", 6379)])})

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from raftchaos.experiments.resolved import ResolvedOrchestration
 from raftchaos.faults.results.inventory import LocalService, NodeInventory, ServiceKind
 from raftchaos.faults.spec.traffic_access import Consent
-from raftchaos.node.services.link_nodes import has_choice_of_nodes, with_link_nodes
+from raftchaos.node.services.link_nodes import find_busy_pods, has_choice_of_nodes, has_choice_of_pods, with_link_nodes
 from raftchaos.node.services.service_lookup import with_probe_nodes
 from raftchaos.suites.planning.service_plan import Dependency, ServicePlan
 from tests.support.service_maps import APPLICATION, map_of_links, resolved_experiments, seen_service, service_link
@@ -57,6 +57,24 @@ def test_the_restart_of_a_server_on_each_host_is_observed_on_its_own_host() -> N
 
 def test_the_command_for_a_server_without_a_peer_runs_beside_the_service() -> None:
     assert with_shop_on("c", "shop-10-0-0-9-1-restart").service_nodes == ("c",)
+
+
+def pod_experiments(instance_count: int) -> dict[str, ResolvedOrchestration]:
+    service = replace(seen_service("shop/web"), kind=ServiceKind.WORKLOAD, instance_count=instance_count)
+    return resolved_experiments(ServicePlan(service, [Dependency("shop/db", None, "a")]))
+
+
+def test_the_fault_goes_to_a_pod_that_has_traffic() -> None:
+    service_map = map_of_links(
+        service_link("shop/web", "shop/db", busy_pod_uids=("1",)),
+        service_link("shop/web", "shop/cache", busy_pod_uids=("2",)),
+        service_link("shop/mail", "shop/db", busy_pod_uids=("3",)),
+    )
+    experiments = pod_experiments(3)
+    assert all(map(has_choice_of_pods, experiments.values()))
+    assert find_busy_pods(experiments["shop-web-shop-db-slow"], service_map) == {"1"}
+    assert find_busy_pods(experiments["shop-web-instance-cut-off"], service_map) == {"1", "2"}
+    assert not any(map(has_choice_of_pods, pod_experiments(1).values()))
 
 
 def test_the_experiments_of_a_service_choose_the_same_node() -> None:
