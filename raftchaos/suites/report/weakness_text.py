@@ -181,7 +181,10 @@ def _describe_whole_task(cell: MatrixCell) -> str:
     if requests is None or not requests.total:
         return "No request was observed, so the harm to the users is unknown."
     if not requests.bad:
-        return f"None of {_requests(cell, requests.total)} failed or was late."
+        unharmed = f"None of {_requests(cell, requests.total)} failed or was late"
+        if cell.has_work_stopped:
+            return f"{unharmed}, but other work of {cell.blamed_service} stopped."
+        return f"{unharmed}."
     wait_ms = None if cell.figures is None else cell.figures.longest_wait_ms
     if wait_ms and cell.harm is Harm.HUNG:  # A client may have given up before the service did.
         return f"{_bad_requests(cell, requests)}. The longest waited at least {format_duration(wait_ms / 1000)}."

@@ -5,7 +5,15 @@ from msgspec.structs import replace
 
 from raftchaos.client.messages.suites import OtherExperiment
 from raftchaos.common.verdict import Verdict
-from raftchaos.experiments.cells import CellFinding, CellOutcome, CellPosition, FaultKind, MatrixCell, RestartEffect
+from raftchaos.experiments.cells import (
+    CellFinding,
+    CellOutcome,
+    CellPosition,
+    FaultKind,
+    MatrixCell,
+    RestartEffect,
+    WeaknessCause,
+)
 from raftchaos.experiments.reasons.assertions import DefectiveWrites, WritesVerified
 from raftchaos.experiments.reasons.explanation import Explanation
 from raftchaos.experiments.statuses import TaskStatus
@@ -123,3 +131,9 @@ def test_only_a_restart_that_has_helped_proves_which_service_was_broken(
 def test_a_title_says_that_a_harm_has_outlasted_a_delay() -> None:
     (weakness,) = view_of([failed("a-b-slow", 1, finding=CellFinding.STAYED_BROKEN)]).summary.weaknesses
     assert weakness.title == "a stays broken after b was slow"
+
+
+def test_good_requests_do_not_hide_that_other_work_has_stopped() -> None:
+    stopped = failed("a-b-down", 0, finding=CellFinding.STAYED_BROKEN, cause=WeaknessCause.WORK_NOT_RESUMED)
+    (weakness,) = view_of([stopped]).summary.weaknesses
+    assert weakness.impact.startswith("None of 410 requests to a failed or was late, but other work of a stopped.")
