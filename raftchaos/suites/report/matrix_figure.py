@@ -31,7 +31,7 @@ _FOLDED_ROWS: Final = {
     LinkStatus.GONE: "gone",
     LinkStatus.PASSED: "that passed every test",
 }
-_MAX_ROOMY_COLUMNS: Final = 9
+_MAX_ROOMY_COLUMNS: Final = 8
 """More columns than this need smaller type to fit into 1,280 pixels."""
 
 

@@ -15,8 +15,8 @@ from raftchaos.suites.report.summary_text import fix_label
 from raftchaos.suites.report.weakness_chart import weakness_chart
 from raftchaos.verdicts.results.report import TaskReport
 
-_MAX_FURTHER_TITLES: Final = 3
-"""More titles would push the matrix off the first screen."""
+_MAX_FURTHER_LINES: Final = 4
+"""More lines of titles would push the matrix off the first screen."""
 _MAX_OPEN_TESTS: Final = 4
 
 
@@ -31,9 +31,10 @@ def lead(weaknesses: Sequence[Weakness], top_sentence: str) -> list[Block]:
     if not open_weaknesses:
         return []
     worst, *others = open_weaknesses
+    shown = others if len(others) <= _MAX_FURTHER_LINES else others[: _MAX_FURTHER_LINES - 1]
     titles: list[Text] = [
         (Span(str(number), "rank"), model.Link(weakness.title, anchor_of(number)))
-        for number, weakness in enumerate(others[:_MAX_FURTHER_TITLES], start=2)
+        for number, weakness in enumerate(shown, start=2)
     ]
     if len(others) > len(titles):
         titles.append(model.Link(f"and {len(others) - len(titles)} more", anchor_of(len(titles) + 2)))
