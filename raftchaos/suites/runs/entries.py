@@ -55,7 +55,8 @@ def cells_of_suite(state: ClusterState, suite: ResolvedSuite) -> Mapping[str, Su
 def with_all_entries(state: ClusterState, run: SuiteRun) -> SuiteRun:
     """Return a run with an entry for each cell, in the order of the suite.
 
-    An entry that the suite no longer has is left out, unless its task is current or has left a service broken.
+    An entry that the suite no longer has is left out, unless its task is current or has left a service broken. If
+    nobody has changed the suite, it is the system that has changed, perhaps by the fault, and so a result still counts.
     """
     if run.suite is None:
         return _with_planned_entries(state, run)
@@ -65,9 +66,20 @@ def with_all_entries(state: ClusterState, run: SuiteRun) -> SuiteRun:
     entries = [_current_entry(cell, stored.get(name), histories) for name, cell in cells.items()]
     current_name = None if run.current is None else run.current.experiment
     for name, entry in stored.items():
-        if name not in cells and (name == current_name or entry.broken_service is not None):
+        if name in cells:
+            continue
+        if name == current_name or entry.broken_service is not None:
             entries.append(replace(entry, is_excluded=True, may_restart_service=False))
+        elif run.revision == 0 and _is_settled(entry):
+            entries.append(replace(entry, may_restart_service=False))
     return replace(run, entries=tuple(entries))
+
+
+def _is_settled(entry: SuiteEntry) -> bool:
+    """Return whether an entry has a conclusive result of this run, which neither a repetition nor a restart follows."""
+    if entry.result is None or not entry.has_new_conclusion:
+        return False
+    return not (entry.result.should_repeat or entry.refusal is not None or entry.due_restarts)
 
 
 def _with_planned_entries(state: ClusterState, run: SuiteRun) -> SuiteRun:

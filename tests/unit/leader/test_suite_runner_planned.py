@@ -92,6 +92,16 @@ def test_a_saved_exclusion_ends_the_current_fault_and_spares_the_other_cells(clu
     assert ([cell.experiment for cell in view.cells], view.exit_code) == (SHOP_CELLS, 0)
 
 
+def test_a_failure_counts_although_its_cell_is_no_longer_planned(cluster):
+    cluster.script["shop-db-slow"] = [results.FAILS]
+    cluster.begin(planned_suite(SHOP))
+    cluster.advance_until(lambda: "shop-db-down" in cluster.started)
+    shop = cluster.state.seen_services["shop"]
+    cluster.must(c.RecordSeenServices((replace(shop, links=(replace(shop.links[0], is_idle=True),)),)))
+    view = cluster.wait()
+    assert (sorted(cell.experiment for cell in view.cells), view.exit_code) == (sorted(SHOP_CELLS), 1)
+
+
 def test_a_running_suite_gets_the_cells_and_the_experiments_that_a_save_adds(cluster):
     cluster.begin(suite_of("mail-queue-slow", "mail-queue-down"))
     cluster.advance_until(lambda: cluster.state.runs)
