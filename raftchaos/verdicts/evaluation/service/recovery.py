@@ -99,6 +99,8 @@ def judge_recovery(
         is_time_over and suspicions.is_suspicion_cleared(parts[-1], seconds, baseline, fault, since_ms, expectations)
     ):
         parts.pop()
+    elif is_time_over and suspicions.is_left_by_its_clients(parts[-1], seconds, baseline, expectations):
+        parts[-1] = Recovery(None if baseline.is_of_watcher else Evidence(ServiceCause.NO_TRAFFIC))
     objections = [part.objection for part in parts if part.objection]
     is_read_only = is_under_fault and fault.kind is PeriodKind.OLD_CONNECTIONS_REFUSING
     if is_read_only and _keeps_refused_connections(seconds, baseline, fault):

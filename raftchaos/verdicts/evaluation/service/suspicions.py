@@ -52,6 +52,26 @@ def is_suspicion_cleared(
     )
 
 
+def is_left_by_its_clients(
+    work_part: Recovery, seconds: Sequence[Second], baseline: Baseline, expectations: Expectations
+) -> bool:
+    """Return whether one of several instances is merely idle, because its clients have closed their connections.
+
+    Clients that keep a connection, as those of gRPC do, may stay with another instance for any time. A restart would
+    bring some of them back, and so seem to have repaired it.
+    """
+    if work_part.objection is None or work_part.objection.cause is not ServiceCause.WORK_NOT_SEEN:
+        return False
+    stopped = [defect for defect in work_part.damage if isinstance(defect, StoppedWork)]
+    ports = {defect.port for defect in stopped if defect.role is LinkRole.CLIENTS}
+    if not (ports and expectations.has_other_instances) or baseline.is_of_caller:
+        return False
+    links = [second.link(LinkRole.CLIENTS, port) for second in _recent(seconds, expectations) for port in ports]
+    # An attempt to connect without a message may be the probe of a supervisor.
+    has_clients = any(link.messages or link.refused or link.oldest_connection_ms > SECOND_MS for link in links)
+    return not has_clients and not work.has_work_apart_from(ports, baseline.seconds, baseline.work)
+
+
 def _lacks_requests(seconds: Sequence[Second], baseline: Baseline) -> bool:
     """Return whether only requests used to call the dependency, and too few have come to bring that traffic back."""
     routes = baseline.calling_routes

@@ -8,7 +8,7 @@ import pytest
 from raftchaos.experiments.reasons.service import ServiceCause as Cause
 from raftchaos.experiments.reasons.service import ServiceResult
 from raftchaos.verdicts.evaluation.service.judge import judge_service
-from raftchaos.verdicts.evaluation.service.records import CheckEvidence, Expectations, FaultPeriod
+from raftchaos.verdicts.evaluation.service.records import CheckEvidence, Expectations, FaultPeriod, WatchedService
 from tests.support import random_services
 from tests.support.service_records import CALLS, RECONNECTING, SHOP, WORKER, activity, exited, link, page
 from tests.support.service_samples import (
@@ -20,6 +20,8 @@ from tests.support.service_samples import (
     PINGS,
     SHOP_WITH_JOBS,
     STORE,
+    TLS_CLIENTS,
+    TLS_SERVER,
     Sample,
     from_earlier_task,
     judge,
@@ -74,6 +76,30 @@ def test_a_short_baseline_of_a_caller_forgets_no_rare_work(before, is_suspected:
     seconds = records((lambda age: from_earlier_task(SHOP_WITH_JOBS(age)), 50), (before, 10), (SHOP, 103))
     judgment = judge_service(seconds, [FaultPeriod("down", 60_000, 63_000)], Expectations("shop", "redis", **CALLER))
     assert bool(judgment.damage) == is_suspected
+
+
+SEVERAL = {"has_other_instances": True}
+OTHER_INSTANCE = {**SEVERAL, "watcher": WatchedService("shop", is_caller=False)}
+LEFT = activity(link(), link(open_connections=0, attempts=1, **TLS_CLIENTS))
+
+
+@pytest.mark.parametrize(
+    ("after", "expectations", "cause"),
+    [
+        (LEFT, SEVERAL, Cause.NO_TRAFFIC),
+        (LEFT, OTHER_INSTANCE, Cause.REQUESTS_WELL),
+        (LEFT, {}, Cause.WORK_NOT_SEEN),
+        (activity(link(), link(**OLD, **TLS_CLIENTS)), SEVERAL, Cause.WORK_NOT_SEEN),
+        (activity(link(), link(open_connections=0, refused=1, **TLS_CLIENTS)), SEVERAL, Cause.TOO_FEW_REQUESTS),
+    ],
+    ids=["they have left", "it got no fault", "there is no other", "they wait", "they are refused"],
+)
+def test_an_instance_is_not_suspected_because_its_clients_have_moved(after, expectations: dict, cause: Cause) -> None:
+    judgment = judge(Sample(TLS_SERVER, TLS_SERVER, after, expectations=expectations))
+    assert (judgment.finding.cause, bool(judgment.damage)) == (
+        cause,
+        cause not in (Cause.NO_TRAFFIC, Cause.REQUESTS_WELL),
+    )
 
 
 def test_a_caller_that_runs_only_at_times_holds_up_no_fault() -> None:
