@@ -36,8 +36,6 @@ SOFT_MAX_BY_UNIT: Final = {"s": 0.001, "percent": 100, "percentunit": 1}
 
 _MIN_COLUMN_PIXELS: Final = 80
 _WIDE_COLUMN_PIXELS: Final = 400
-_MATRIX_COLUMN_PIXELS: Final = 110
-"""Enough for "! inconclusive"."""
 _ROW_NAME_PIXELS: Final = 280
 
 
@@ -270,7 +268,7 @@ def matrix_panel(
     order = {name: index for index, name in enumerate(columns)}
     organized = {"indexByName": order, "renameByName": columns, "excludeByName": {}}
     builder.with_transformation(models.DataTransformerConfig(id_val="organize", options=organized))
-    builder.min_width(_MATRIX_COLUMN_PIXELS)
+    builder.min_width(_MIN_COLUMN_PIXELS)
     settings = {
         "noValue": "–",
         "mappings": [_texts(texts)],
