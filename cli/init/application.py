@@ -129,7 +129,10 @@ def draft_notes(draft: ApplicationDraft) -> list[str]:
         for name in sorted({name for step in steps for name in suspicious_parameters(step["path"])})
     ]
     if ca_file := draft.document["spec"].get("caFile"):
-        notes.append(f"the peers need the CA at {ca_file}, where every user of their hosts must be able to read it")
+        notes.append(
+            f"the peers need the CA at {ca_file}, where every user of their hosts must be able to read it. "
+            "In Kubernetes, put it into the chart's `caConfigMap`, and change `caFile` to /etc/raftchaos/ca/KEY"
+        )
     return notes
 
 
