@@ -77,7 +77,8 @@ def test_a_caller_that_stays_broken_is_blamed_and_restarted(host: Host) -> None:
 
     assert cell["position"] == {"service": "pool", "dependency": "store", "fault": "short-outage"}
     assert (cell["outcome"], cell["blamedInstead"], cell["restartEffect"]) == ("didNotRecover", "shop", "cured")
-    assert "shop" in cell["advice"]
+    (failure,) = json.loads((host.folder / "report.json").read_text())["suiteRun"]["summary"]["failures"]
+    assert failure["fix"].startswith("Fix in shop: Make the client for pool")
     assert (restart_count(host, "pool"), restart_count(host, "shop")) == (0, 1)
     statuses = (host.folder / "statuses").read_text().split()
     assert "503" in statuses
