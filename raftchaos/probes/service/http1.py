@@ -25,6 +25,8 @@ _VERSION: Final = b"HTTP/1."
 _SWITCHING_PROTOCOLS: Final = b"101"
 _UPGRADE_TO_HTTP2: Final = re.compile(rb"\nupgrade:[ \t]*h2c\b.*?\r\n\r\n", re.IGNORECASE | re.DOTALL)
 _STATUSES_WITHOUT_BODY: Final = (b"204", b"304")
+_KUBELET_AGENT: Final = b"\r\nUser-Agent: kube-probe/"
+"""The kubelet goes on probing a pod that stops, on any path. To cut off such a request harms no client."""
 
 
 @dataclass(slots=True)
@@ -42,12 +44,13 @@ class _Answer:
 class Http1Reader(Reader):
     """Follows one request at a time. Its duration ends with the status line."""
 
-    __slots__ = ("_answer", "_is_head", "_port", "_request")
+    __slots__ = ("_answer", "_is_head", "_is_of_kubelet", "_port", "_request")
 
     def __init__(self, port: ServedPort) -> None:
         self._port = port
         self._request: Request | None = None
         self._is_head = False
+        self._is_of_kubelet = False
         self._answer: _Answer | None = None
         """The latest answer, until the next request shows that it was complete."""
 
@@ -61,6 +64,7 @@ class Http1Reader(Reader):
                 self._answer = None
                 self._request = port.requests.begin(port.route_names.name(request_line[1], request_line[2]), now)
                 self._is_head = request_line[1] == b"HEAD"
+                self._is_of_kubelet = _KUBELET_AGENT in data
             return self
         if request is not None:
             if status_line := _STATUS_LINE.match(data):
@@ -90,7 +94,10 @@ class Http1Reader(Reader):
             self._answer = None
         request = self._request
         if request is not None and (is_sent or is_reset or now - request.began_at > HALF_CLOSE_SECONDS):
-            self._port.requests.end(request, Ending.ABANDONED if has_client_ended else Ending.CUT_OFF, now)
+            if self._is_of_kubelet and not has_client_ended:
+                self._port.requests.forget(request)
+            else:
+                self._port.requests.end(request, Ending.ABANDONED if has_client_ended else Ending.CUT_OFF, now)
             self._request = None
 
     def forget(self) -> None:

@@ -290,6 +290,13 @@ def test_whoever_closes_first_has_ended_the_request(wire: Wire, flags: int) -> N
     assert wire.report().routes == (RouteActivity(ROUTE, cut_off=1, abandoned=1, total_ms=2000, slowest_ms=1000),)
 
 
+def test_a_probe_of_the_kubelet_is_no_client_that_was_cut_off(wire: Wire) -> None:
+    client = wire.client()
+    client.receive(b"GET /about HTTP/1.1\r\nHost: 10.88.0.16:8000\r\nUser-Agent: kube-probe/1.34\r\n\r\n")
+    client.send(flags=RST)
+    assert not wire.report().routes
+
+
 def test_a_client_may_end_its_stream_with_its_request(wire: Wire) -> None:
     client = wire.client()
     client.receive(REQUEST, PSH | FIN | ACK)
