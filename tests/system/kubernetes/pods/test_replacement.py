@@ -54,10 +54,13 @@ def test_the_advice_cures_the_lost_requests(shop: PodShop, pods: PodCluster, cle
         shop.deploy("orders", replicas, container=fields, terminationGracePeriodSeconds=10)
         pods.kubectl("-n", NAMESPACE, "rollout", "status", "deployment/orders", "--timeout=2m")
 
+    def run_task(fault: FaultKind) -> Json:
+        document = next(document for position, document in plan_experiments(PLAN) if position.fault is fault)
+        return shop.wait_ended(shop.peer("POST", "/api/v1/tasks", {"document": document})["id"], 240)
+
     def run(fault: FaultKind) -> tuple[str, str, Json]:
         """Return the verdict, the cause, and the fragments of the advice."""
-        document = next(document for position, document in plan_experiments(PLAN) if position.fault is fault)
-        task = shop.wait_ended(shop.peer("POST", "/api/v1/tasks", {"document": document})["id"], 240)
+        task = run_task(fault)
         observed = task["service"]["observed"]
         fragments = re.findall(r"`(\w+: [^`]+)`", observed["advice"] or "")
         return task["verdict"], observed["cause"], yaml.safe_load("\n".join(fragments)) or {}
@@ -81,7 +84,14 @@ def test_the_advice_cures_the_lost_requests(shop: PodShop, pods: PodCluster, cle
     deploy_orders(fragments["replicas"], lifecycle=fragments["lifecycle"])
     budget = {"maxUnavailable": fragments["maxUnavailable"], "selector": {"matchLabels": {"app": "orders"}}}
     metadata = {"name": "orders", "namespace": NAMESPACE}
-    pods.apply({"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": metadata, "spec": budget})
+    document = {"apiVersion": "policy/v1", "kind": "PodDisruptionBudget", "metadata": metadata}
+    pods.apply({**document, "spec": budget})
     cleanup.callback(pods.kubectl, "-n", NAMESPACE, "delete", "poddisruptionbudget/orders")
     for fault in (FaultKind.EVICTION, FaultKind.ROLLOUT):
         assert run(fault) == ("passed", "noRequestLost", {})
+
+    pods.apply({**document, "spec": {**budget, "maxUnavailable": 0}})
+    protected_pods = shop.pods("orders").keys()
+    task = run_task(FaultKind.EVICTION)
+    assert (task["verdict"], shop.pods("orders").keys()) == ("inconclusive", protected_pods)
+    assert "disruption budget" in task["reason"]
