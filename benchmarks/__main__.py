@@ -6,6 +6,7 @@ otherwise idle machine. The exit code is 1 if a case failed, or if its cost grew
 """
 
 import argparse
+import contextlib
 import datetime
 import os
 import re
@@ -52,13 +53,16 @@ def parse_options() -> tuple[argparse.Namespace, list[Case]]:
         parser.error(str(error))
 
 
-def isolate() -> None:
+def isolate(cases: list[Case]) -> None:
     """Start this program again in new namespaces, whose processes all end with it, unless that has happened."""
     if _ISOLATED_VARIABLE in os.environ:
         subprocess.run([find_program("ip"), "link", "set", "lo", "up"], check=True)
         return
     if os.geteuid() != 0:
         sys.exit("The benchmarks need root, to create their namespaces.")
+    for install in filter(None, (case.install for case in cases)):
+        with contextlib.suppress(MissingProgram):  # The case itself reports that.
+            install()
     unshare = [find_program("unshare"), "--net", "--pid", "--mount-proc", "--kill-child"]
     init = ["sh", "-c", '"$@"; exit', "sh"]  # The first process of a namespace has to reap its orphans.
     command = [*unshare, *init, sys.executable, *sys.orig_argv[1:]]
@@ -115,7 +119,7 @@ def main() -> int:
         print(presentation.format_conditions(run), "", presentation.HEADER, sep="\n")
         print(*map(presentation.format_case, run.results), sep="\n")
     else:
-        isolate()
+        isolate(cases)
         run = measure(options, cases)
     print("", presentation.format_summary(run), sep="\n")
     if options.page is not None:

@@ -26,6 +26,11 @@ _WAIT_SCRIPT = """new Promise((resolve) => {
 })"""
 
 
+def rows_of(label: str) -> str:
+    """Return the selector of the rows of the tables whose label begins with a text."""
+    return f"table[aria-label^='{label}'] tbody tr"
+
+
 @dataclass(frozen=True)
 class Console:
     """A browser that is signed in."""

@@ -1,6 +1,7 @@
 """Generated inputs. The same generator of random numbers gives the same input."""
 
 import datetime
+import itertools
 import json
 import math
 import string
@@ -15,7 +16,11 @@ STEP_SECONDS = 300
 DAY_SECONDS = 86_400
 OPERATIONS_PER_RESOURCE = 5
 BRIEF_FAULT_SECONDS = 0.1
+DEPENDENCIES_PER_SERVICE = 4
+EVENTS = ("slow", "errors", "short-outage", "down", "failover")
+NEVER_SOON = "0 2 29 2 *"
 _FIRST_READING = datetime.datetime(2026, 1, 5, tzinfo=datetime.UTC)
+_CELL_ANNOTATIONS = ("raftchaos.io/service", "raftchaos.io/dependency", "raftchaos.io/fault")
 _SPIKE_PROBABILITY = 0.001
 _FIELD_TYPES = ("string", "integer", "number", "boolean")
 
@@ -127,3 +132,31 @@ def _resource_paths(name: str) -> dict[str, Any]:
             "delete": {"responses": {"204": {"description": "Deleted."}}},
         },
     }
+
+
+def service_graph(random: Random, services: int) -> dict[str, list[str]]:
+    """Return the dependencies of each service. Some services are called by many, as databases are."""
+    names = [f"{word(random)}-service" for _ in range(services)]
+    graph = {}
+    for name in names:
+        others = [other for other in names if other != name]
+        popularity = [1 / rank for rank in range(1, len(others) + 1)]
+        dependencies: set[str] = set()
+        while len(dependencies) < DEPENDENCIES_PER_SERVICE:
+            dependencies.update(random.choices(others, popularity))
+        graph[name] = sorted(dependencies)
+    return graph
+
+
+def as_cells(random: Random, documents: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Give each experiment its own place in the result matrix, and return them."""
+    links = ((word(random), word(random)) for _ in itertools.count())
+    positions = ((*link, event) for link in links for event in EVENTS)
+    for document, position in zip(documents, positions, strict=False):
+        document["metadata"]["annotations"] = dict(zip(_CELL_ANNOTATIONS, position, strict=True))
+    return documents
+
+
+def suite(name: str, **spec: Any) -> dict[str, Any]:
+    """Return the document of a suite."""
+    return {"apiVersion": "raftchaos.io/v1", "kind": "ChaosSuite", "metadata": {"name": name}, "spec": spec}

@@ -55,7 +55,7 @@ class Case:
     """One feature through one interface."""
 
     name: str
-    """FEATURE.INTERFACE, where the interface is cli, api, python, console or scrape, or missing if there is none."""
+    """FEATURE.INTERFACE, where the interface is cli, api, python, console, scrape or operator, or is missing."""
     function: CaseFunction
     group: str
     """The module of the case. The cases of a group share their workbenches."""
@@ -69,6 +69,8 @@ class Case:
     """The number of turns of each subject, of which the median counts."""
     is_simultaneous: bool = False
     """Whether the subjects work at the same time. Only for work that leaves the machine nearly idle."""
+    install: Callable[[], object] | None = None
+    """Downloads what the case needs, before the run leaves the machine's network."""
     title: str | None = None
     """The label of the case in the documentation's table, which has only the cases with a title."""
 

@@ -208,12 +208,17 @@ def http_service(bench: Workbench) -> Iterator[int]:
         yield port
 
 
-def wait_until[T](condition: Callable[[], T | None], description: str, pause_seconds: float = 0.05) -> T:
-    """Return the first true result of `condition`. Raise `WorkNotDone` after `TIMEOUT_SECONDS`."""
-    deadline = time.monotonic() + TIMEOUT_SECONDS
+def wait_until[T](
+    condition: Callable[[], T | None],
+    description: str,
+    pause_seconds: float = 0.05,
+    timeout_seconds: float = TIMEOUT_SECONDS,
+) -> T:
+    """Return the first true result of `condition`. Raise `WorkNotDone` after the timeout."""
+    deadline = time.monotonic() + timeout_seconds
     while not (result := condition()):
         if time.monotonic() > deadline:
-            raise WorkNotDone(f"waited {TIMEOUT_SECONDS:g} s until {description}")
+            raise WorkNotDone(f"waited {timeout_seconds:g} s until {description}")
         time.sleep(pause_seconds)
     return result
 

@@ -1,15 +1,18 @@
-"""Tasks for the cases that run them, and for those that need a history."""
+"""Tasks for the cases that run them, and for those that need a history, and scrapes of what they have left."""
 
 import contextlib
 from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
-from benchmarks.suite.checks import expect
+import psutil
+
+from benchmarks.suite.checks import expect, expect_at_least
 from benchmarks.suite.clusters import Connection, Peers
 from benchmarks.suite.inputs import (
     brief_experiments,
 )
+from benchmarks.suite.meter import Measurement, measure_repeatedly
 from benchmarks.suite.workbench import Workbench, http_service, wait_until
 
 PROXIES = 10
@@ -45,3 +48,11 @@ def expect_completed(peers: Peers, ids: list[str]) -> None:
     api = peers.api
     statuses = Counter(api.get(f"/api/v1/tasks/{task}")["status"] for task in ids)
     expect(dict(statuses), {"completed": len(ids)}, "the statuses of the tasks")
+
+
+def measure_scrape(connection: Connection, servers: list[psutil.Process], min_series: int) -> Measurement:
+    """Return the mean cost of a scrape that has at least `min_series`."""
+    connection.scrape()  # The first one may load code.
+    cost, series = measure_repeatedly(connection.scrape, servers)
+    expect_at_least(len(series), min_series, "the number of series")
+    return cost

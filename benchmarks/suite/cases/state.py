@@ -15,9 +15,10 @@ import psutil
 
 from benchmarks.suite.checks import expect, expect_at_least
 from benchmarks.suite.clusters import Connection, Peers
-from benchmarks.suite.console import Console, open_console
+from benchmarks.suite.console import Console, open_console, rows_of
 from benchmarks.suite.inputs import (
     DAY_SECONDS,
+    NEVER_SOON,
     brief_experiments,
     experiment,
     latency_step,
@@ -26,7 +27,7 @@ from benchmarks.suite.inputs import (
 from benchmarks.suite.meter import Measurement, measure_repeatedly
 from benchmarks.suite.registry import Figure, Rival, case, tenfold
 from benchmarks.suite.workbench import Workbench, http_service
-from benchmarks.suite.workloads import PROXIES, expect_completed, run_tasks
+from benchmarks.suite.workloads import PROXIES, expect_completed, measure_scrape, run_tasks
 from raftchaos.common.subprocesses.ports import free_port
 from tests.support.requirements import find_program
 
@@ -34,9 +35,7 @@ SIZES = tenfold(10)
 UNIT = "tasks and proxies"
 PAGE_SIZE = 50
 """The number of tasks that a list has by default."""
-NEVER_SOON = "0 2 29 2 *"
 _YEAR_MS = 365 * DAY_SECONDS * 1000
-_ROWS = "table[aria-label^='{}'] tbody tr"
 
 
 class UsedPeer(NamedTuple):
@@ -158,13 +157,6 @@ def node_exporter(bench: Workbench) -> Iterator[tuple[Connection, psutil.Process
         yield connection, server.process
 
 
-def measure_scrape(connection: Connection, servers: list[psutil.Process], min_series: int) -> Measurement:
-    connection.scrape()  # The first one may load code.
-    cost, series = measure_repeatedly(connection.scrape, servers)
-    expect_at_least(len(series), min_series, "the number of series")
-    return cost
-
-
 def scrape_node_exporter(bench: Workbench, _size: int) -> Measurement:
     """Scrape the default collectors, whose number of series does not depend on the size."""
     connection, process = bench.shared(node_exporter)
@@ -217,14 +209,14 @@ class Page(NamedTuple):
 
 PAGES = (
     Page("overview", "", "a[href^='#/tasks/']"),
-    Page("nodes", "nodes", _ROWS.format("Nodes")),
-    Page("task-list", "tasks", _ROWS.format("Experiments"), PAGE_SIZE),
-    Page("task", "tasks/TASK", _ROWS.format("Faults by step"), max_items=None),
+    Page("nodes", "nodes", rows_of("Nodes")),
+    Page("task-list", "tasks", rows_of("Experiments"), PAGE_SIZE),
+    Page("task", "tasks/TASK", rows_of("Faults by step"), max_items=None),
     Page("new-experiment", "new", "a[href^='#/faults/']"),
     Page("fault-types", "faults", "ul.faults li"),
-    Page("proxies", "proxies", _ROWS.format("Proxies on"), max_items=None),
-    Page("schedules", "schedules", _ROWS.format("Schedules"), max_items=None),
-    Page("audit", "audit", _ROWS.format("Audit trail")),
+    Page("proxies", "proxies", rows_of("Proxies on"), max_items=None),
+    Page("schedules", "schedules", rows_of("Schedules"), max_items=None),
+    Page("audit", "audit", rows_of("Audit trail")),
     Page("peer-health", "analytics", "table"),
 )
 

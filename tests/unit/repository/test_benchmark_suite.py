@@ -153,6 +153,6 @@ def test_the_table_for_the_documentation_is_short() -> None:
 
 def test_cases_are_selected_by_feature_or_by_pattern() -> None:
     assert [case.name for case in select_cases(["halt"])] == ["halt.cli", "halt.api", "halt.python"]
-    assert [case.name for case in select_cases(["*.scrape"])] == ["metrics.scrape"]
+    assert {case.name for case in select_cases(["*.scrape"])} == {"metrics.scrape", "suite-results.scrape"}
     with pytest.raises(LookupError, match="no case matches hal;"):
         select_cases(["hal"])
