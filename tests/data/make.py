@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
 """Write all data of this release that later releases must be able to open.
 
-`python tests/data/make.py` writes the following, and replaces it only as long as the changelog marks the version as
-unreleased. The modules in `writers` describe the files.
+Run as root, `python tests/data/make.py` writes the following, and replaces it only as long as the changelog marks the
+version as unreleased. The modules in `writers` describe the files.
 
     VERSION/                   the data directories and the backup of a peer that has run tasks
     VERSION/with-suites/       the same of a peer with suites, suite runs, schedules and a secret
+    VERSION/with-plan/         the same of a peer that has run a planned suite with a check
     VERSION/project/           the files of `init --all`, and a file of accepted findings
     logs/VERSION.msgpack.xz    logs from the unit tests, with this release's snapshots of them
 """
@@ -21,6 +22,7 @@ sys.path.insert(0, str(Path(__file__).parents[2]))
 from raftchaos._version import VERSION
 from tests.data.writers.logs import write_logs
 from tests.data.writers.peer_files import write_peer_files
+from tests.data.writers.planned_suite import write_planned_suite
 from tests.data.writers.project_files import write_project_files
 from tests.data.writers.suites import create_suites
 from tests.data.writers.tasks import create_tasks
@@ -56,6 +58,7 @@ def main() -> None:
         # The recording and the readings name the host's mount points, which include those of any running test.
         check_publishable(Path(root))
         write_peer_files(new_data / "with-suites", create_suites, omitted_files=("recording", "readings"))
+        write_planned_suite(new_data / "with-plan")
         write_project_files(new_data / "project")
         write_logs(new_logs)
         check_publishable(Path(root))

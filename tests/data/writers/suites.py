@@ -4,6 +4,7 @@ Tests start peers on this data at any later date. So no schedule is ever due, an
 no port. No suite that runs has `known`, because the peer would then store the services of the machine that it runs on.
 """
 
+from collections.abc import Iterable
 from datetime import UTC, datetime
 from typing import Any, Final
 
@@ -46,8 +47,25 @@ def create_suites(cluster: Cluster, shop: Shop) -> dict[str, Any]:
     _leave_runs_unfinished(peer)
     return {
         "secret": {"name": _SECRET_NAME, "value": _SECRET_VALUE},
-        "responses": {path: _stored_part(peer.get(f"/api/v1/{path}")) for path in _PATHS},
+        "responses": stored_responses(peer, _PATHS),
     }
+
+
+def save_suite(peer: PeerProcess, name: str, **spec: Any) -> None:
+    """Save a suite, in place of any that has its name."""
+    _send(peer, "suites", _suite(name, **spec), mayReplace=True)
+
+
+def finish_run(peer: PeerProcess, suite: str, run_id: str) -> None:
+    """Start a run of a saved suite, and wait for its end."""
+    peer.post(f"/api/v1/suites/{suite}/start", {"id": run_id})
+    path = f"/api/v1/suite-runs/{run_id}"
+    wait_until(lambda: peer.get(path)["status"] == "finished", _RUN_TIMEOUT_SECONDS, path, 0.5)
+
+
+def stored_responses(peer: PeerProcess, paths: Iterable[str]) -> dict[str, Any]:
+    """Return those parts of the API's responses that a later release must give too, by their paths."""
+    return {path: _stored_part(peer.get(f"/api/v1/{path}")) for path in paths}
 
 
 def _finish_runs(peer: PeerProcess, shop: Shop) -> None:
@@ -68,10 +86,8 @@ def _finish_runs(peer: PeerProcess, shop: Shop) -> None:
         ],
     }
     for run_id, experiments in experiments_by_run.items():
-        _send(peer, "suites", _suite("weekly", experiments, schedule=_SUSPENDED, windowSeconds=7200), mayReplace=True)
-        peer.post("/api/v1/suites/weekly/start", {"id": run_id})
-        path = f"/api/v1/suite-runs/{run_id}"
-        wait_until(lambda path=path: peer.get(path)["status"] == "finished", _RUN_TIMEOUT_SECONDS, path, 0.5)
+        save_suite(peer, "weekly", experiments=experiments, schedule=_SUSPENDED, windowSeconds=7200)
+        finish_run(peer, "weekly", run_id)
 
 
 def _save_plans(peer: PeerProcess) -> None:
@@ -85,7 +101,7 @@ def _save_plans(peer: PeerProcess) -> None:
 
     known = [{"service": "shop"}, {"service": "shop", "dependency": "web"}]
     settings = {"description": "Every service.", "schedule": _NEVER_DUE, "allow": ["restartService"], "known": known}
-    _send(peer, "suites", _suite("whole-system", [_experiment("shop", 1)], **settings))
+    save_suite(peer, "whole-system", experiments=[_experiment("shop", 1)], **settings)
 
     from_ms = int(datetime(2999, 12, 20, tzinfo=UTC).timestamp()) * 1000
     peer.post("/api/v1/freezes", {"id": "sale", "fromMs": from_ms, "toMs": from_ms + 86_400_000, "reason": "a sale"})
@@ -101,7 +117,7 @@ def _leave_runs_unfinished(peer: PeerProcess) -> None:
     # The deadline has passed by the time that a test starts a peer, so new data behaves as it will in a year.
     paused["spec"]["safety"] = {"deadlineSeconds": 60}
     experiments = [_experiment_with_secret("before", 1), paused, _experiment("waiting", 1)]
-    _send(peer, "suites", _suite("with-secret", experiments))
+    save_suite(peer, "with-secret", experiments=experiments)
     peer.post("/api/v1/suites/with-secret/start", {"id": "unfinished"})
 
     def second_task() -> str | None:
@@ -110,7 +126,7 @@ def _leave_runs_unfinished(peer: PeerProcess) -> None:
 
     task = wait_until(second_task, _RUN_TIMEOUT_SECONDS, "the second experiment has its task")
     peer.post(f"/api/v1/tasks/{task}/pause")
-    _send(peer, "suite-runs", _suite("unsaved", [_experiment("last", 1)]), id="queued")
+    _send(peer, "suite-runs", _suite("unsaved", experiments=[_experiment("last", 1)]), id="queued")
 
 
 def _experiment(service: str, seconds: float) -> dict[str, Any]:
@@ -127,8 +143,7 @@ def _experiment_with_secret(service: str, seconds: float) -> dict[str, Any]:
     return document
 
 
-def _suite(name: str, experiments: list[dict[str, Any]], **settings: Any) -> dict[str, Any]:
-    spec = {"experiments": experiments, **settings}
+def _suite(name: str, **spec: Any) -> dict[str, Any]:
     return {"apiVersion": "raftchaos.io/v1", "kind": "ChaosSuite", "metadata": {"name": name}, "spec": spec}
 
 

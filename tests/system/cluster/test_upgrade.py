@@ -111,6 +111,20 @@ def test_a_peer_finishes_the_suite_runs_of_that_release(
         assert known_part(peer.get(f"/api/v1/{path}"), responses[path]) == responses[path]
 
 
+@pytest.mark.parametrize("kind", ["log", "snapshot"])
+@pytest.mark.parametrize("release", releases_with("with-plan"))
+def test_a_peer_shows_the_planned_suite_of_that_release_with_each_second_of_its_cells(
+    cluster: Cluster, tmp_path: Path, release: str, kind: str
+) -> None:
+    responses = json.loads((DATA / release / "with-plan" / "expected.json").read_text())["responses"]
+    peer = cluster.peers["node-1"] = PeerProcess("node-1", tmp_path)
+    copy_directory(release, f"with-plan/{kind}", peer.data)
+    peer.start(extra=INSECURE)
+    wait_until(peer.ready, 60, f"it is ready\n{peer.output()}")
+    for path, response in responses.items():
+        assert known_part(peer.get(f"/api/v1/{path}", timeout=60), response) == response, path
+
+
 def test_a_larger_cluster_of_0_3_0_is_restored_at_one_peer_and_the_others_keep_their_files(
     cluster: Cluster, tmp_path: Path
 ) -> None:
