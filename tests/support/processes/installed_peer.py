@@ -1,21 +1,14 @@
 """A peer that runs from an installed wheel, so that a test can upgrade it as a user would."""
 
 import subprocess
-import sys
 from pathlib import Path
 
 from tests.support.processes.cluster_driver import PeerProcess
-
-
-def run(*command: str | Path) -> str:
-    """Run a command outside of the repository, assert that it succeeds, and return its output."""
-    process = subprocess.run(command, cwd="/", capture_output=True, text=True, check=False, timeout=300)
-    assert process.returncode == 0, process.stdout + process.stderr
-    return process.stdout
+from tests.support.processes.release_wheels import install_wheel
 
 
 class InstalledPeer(PeerProcess):
-    """A peer with a virtual environment of its own, which borrows the dependencies from that of the tests."""
+    """A peer with a virtual environment of its own."""
 
     @property
     def programs(self) -> Path:
@@ -23,12 +16,7 @@ class InstalledPeer(PeerProcess):
 
     def install(self, wheel: Path) -> None:
         """Install a wheel in place of the present one. A running peer keeps its code until it is reloaded."""
-        if not self.programs.exists():
-            run(sys.executable, "-m", "venv", "--without-pip", self.programs.parent)
-        run(sys.executable, "-m", "pip", "--python", self.programs / "python", "install", "--no-deps", wheel)
-        (packages,) = self.programs.parent.glob("lib/*/site-packages")
-        dependency_folders = [folder for folder in sys.path if folder.endswith("site-packages")]
-        (packages / "dependencies.pth").write_text("\n".join(dependency_folders))
+        install_wheel(wheel, self.programs.parent)
 
     def command(self, join: int | None = None, extra: tuple[str, ...] = ()) -> list[str]:
         return [str(self.programs / "raftchaos"), *super().command(join, extra)[3:]]

@@ -6,21 +6,17 @@ upgraded peers are first a minority that waits, and then a majority that takes o
 
 import contextlib
 import json
-import shutil
 import subprocess
-import sys
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any, Final, NamedTuple
+from typing import Any, Final
 
 import pytest
 
 from raftchaos._version import VERSION
 from raftchaos.analytics.recording import storage
-from raftchaos.common.records.formats import PEER_PROTOCOL
 from raftchaos.common.subprocesses.ports import free_port
-from tests.support.paths import REPOSITORY_ROOT
 from tests.support.processes.cluster_driver import (
     Cluster,
     ReadSession,
@@ -30,13 +26,18 @@ from tests.support.processes.cluster_driver import (
     wait_until,
 )
 from tests.support.processes.http_traffic import Sampler, Upstream, probe
-from tests.support.processes.installed_peer import InstalledPeer, run
+from tests.support.processes.installed_peer import InstalledPeer
 from tests.support.processes.kept_alive import KeptAliveHttp, Outcome, SteadyTraffic
+from tests.support.processes.release_wheels import (
+    PREVIOUS_VERSION,
+    Wheels,
+    build_wheel,
+    build_wheels,
+    export_commit,
+    run,
+)
 
-PREVIOUS_VERSION: Final = "0.5.0"
-PREVIOUS_COMMIT: Final = "a61f8fd94"
 COMMIT_OF_0_3_0: Final = "ebe5307d8"
-WHEEL_SOURCES: Final = ("raftchaos", "cli", "setup.cfg", "pyproject.toml", "README.md", "LICENSE")
 LONG_FAULT_SECONDS: Final = 90
 """The duration of a fault that must outlast the upgrade of one peer, also on a busy machine."""
 TASK_TIMEOUT_SECONDS: Final = LONG_FAULT_SECONDS + 50.0
@@ -44,51 +45,9 @@ TASK_TIMEOUT_SECONDS: Final = LONG_FAULT_SECONDS + 50.0
 pytestmark = [pytest.mark.release, pytest.mark.timeout(900)]
 
 
-class Wheels(NamedTuple):
-    """The wheels of the two releases."""
-
-    previous: Path
-    current: Path
-
-
-def build_wheel(source: Path) -> Path:
-    """Build the wheel of a source tree within that tree."""
-    run(sys.executable, "-m", "build", "--wheel", "--no-isolation", "--skip-dependency-check", source)
-    (wheel,) = source.glob("dist/*.whl")
-    return wheel
-
-
-def copy_working_tree(target: Path) -> Path:
-    """Copy the sources of the wheel into a new folder, and return that folder."""
-    listing = run(
-        "git", "-C", REPOSITORY_ROOT, "ls-files", "--cached", "--others", "--exclude-standard", *WHEEL_SOURCES
-    )
-    for name in listing.splitlines():
-        (target / name).parent.mkdir(parents=True, exist_ok=True)
-        shutil.copy(REPOSITORY_ROOT / name, target / name, follow_symlinks=False)
-    return target
-
-
-def export_commit(commit: str, target: Path) -> Path:
-    """Copy the sources of a commit's wheel into a new folder, and return that folder. A shallow clone lacks them."""
-    archive = target.with_suffix(".tar")
-    target.mkdir()
-    run("git", "-C", REPOSITORY_ROOT, "archive", "--output", archive, commit, *WHEEL_SOURCES)
-    run("tar", "--extract", "--file", archive, "--directory", target)
-    return target
-
-
 @pytest.fixture(scope="module")
 def wheels(tmp_path_factory: pytest.TempPathFactory) -> Wheels:
-    folder = tmp_path_factory.mktemp("wheels")
-    previous = export_commit(PREVIOUS_COMMIT, folder / "previous")
-    # As long as the protocol has not changed since that release, it gets an earlier one, which is the harder upgrade.
-    formats = previous / "raftchaos" / "common" / "records" / "formats.py"
-    declaration = "PEER_PROTOCOL: Final = {}\n"
-    formats.write_text(
-        formats.read_text().replace(declaration.format(PEER_PROTOCOL), declaration.format(PEER_PROTOCOL - 1))
-    )
-    return Wheels(build_wheel(previous), build_wheel(copy_working_tree(folder / "current")))
+    return build_wheels(tmp_path_factory.mktemp("wheels"))
 
 
 class UpgradedCluster:
