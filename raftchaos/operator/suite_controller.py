@@ -132,24 +132,43 @@ class SuiteController:
         self._caller_name: str | None = None
 
     async def run(self) -> None:
-        """Reconcile the resources after each change and at intervals, until this coroutine is cancelled."""
+        """Reconcile each resource after its changes, and all at intervals, until this coroutine is cancelled."""
+        next_poll_at = 0.0
+        reconciled_versions: set[tuple[str, str]] = set()
         while True:
             self._informer.changed.clear()
             resources = [resource for resource in self._informer.resources if resource.needs_action]
             self._errors.retain_only({resource.uid for resource in resources})
-            for resource in resources:
-                if self._is_leader():
-                    await self.reconcile(resource)
+            is_poll = self._clock.boot() >= next_poll_at
+            due = [each for each in resources if is_poll or each.is_deleted or each.version not in reconciled_versions]
+            if due and self._is_leader():
+                await self.reconcile(*due)
+                reconciled_versions = {resource.version for resource in resources}
+            if is_poll:
+                next_poll_at = self._clock.boot() + SCHEDULE_POLL_SECONDS
             is_deleting = any(resource.is_deleted for resource in resources)
             with suppress(TimeoutError):
-                async with asyncio.timeout(_DELETION_POLL_SECONDS if is_deleting else SCHEDULE_POLL_SECONDS):
+                async with asyncio.timeout(
+                    _DELETION_POLL_SECONDS if is_deleting else next_poll_at - self._clock.boot()
+                ):
                     await self._informer.changed.wait()
 
-    async def reconcile(self, resource: SuiteResource) -> None:
-        """Take the next step for a resource. After a failure, the resource still calls for that step."""
+    async def reconcile(self, *resources: SuiteResource) -> None:
+        """Take the next step for each resource. After a failure, the resource still calls for that step."""
+        outage = None
+        try:
+            # Later reads see all of the cluster's writes. The status covers every suite, so it is read only once.
+            await self._client.status(strong=True, other_nodes=False)
+        except RaftchaosError as error:
+            outage = self._note_outage(error)
+        for resource in resources:
+            if self._is_leader():
+                await self._reconcile(resource, outage)
+
+    async def _reconcile(self, resource: SuiteResource, outage: str | None) -> None:
         started_at = self._clock.boot()
         try:
-            if await self._check_cluster(resource):
+            if await self._check_cluster(resource, outage):
                 await (self._delete(resource) if resource.is_deleted else self._sync(resource))
             self._errors.report(resource.uid, "")
         except RaftchaosError as error:
@@ -165,18 +184,22 @@ class SuiteController:
         finally:
             self._metrics.record_reconciliation(self._clock.boot() - started_at)
 
-    async def _check_cluster(self, resource: SuiteResource) -> bool:
-        """Return whether the cluster can be used, and say so in the status if not. Later reads see all its writes."""
-        try:
-            await self._client.status(strong=True, other_nodes=False)
-            # A voter of an earlier release may refuse a valid suite, and a refusal is final.
-            obstacle = None if resource.is_saved or resource.is_deleted else await self._awaited_upgrade()
-        except RaftchaosError as error:
-            self._metrics.record_error(error.spec.code)
-            obstacle = describe_outage(error)
+    async def _check_cluster(self, resource: SuiteResource, outage: str | None) -> bool:
+        """Return whether the cluster can be used, and say so in the status if not."""
+        obstacle = outage
+        if obstacle is None and not (resource.is_saved or resource.is_deleted):
+            try:
+                # A voter of an earlier release may refuse a valid suite, and a refusal is final.
+                obstacle = await self._awaited_upgrade()
+            except RaftchaosError as error:
+                obstacle = self._note_outage(error)
         if obstacle is not None:
             await self._write_status(resource, replace(resource.status, phase="Waiting", message=obstacle))
         return obstacle is None
+
+    def _note_outage(self, error: RaftchaosError) -> str:
+        self._metrics.record_error(error.spec.code)
+        return describe_outage(error)
 
     async def _awaited_upgrade(self) -> str | None:
         """Return a message if a live voter has an earlier release than the operator, as during `helm upgrade`."""

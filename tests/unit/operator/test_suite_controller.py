@@ -1,5 +1,6 @@
 """Tests that a ChaosSuite resource is confined like an experiment, and that its suite follows it."""
 
+import asyncio
 from collections.abc import Mapping
 from types import SimpleNamespace
 from typing import Any, cast
@@ -27,10 +28,12 @@ from raftchaos.operator.log_dedup import DeduplicatingErrorLog
 from raftchaos.operator.metrics import OperatorMetrics
 from raftchaos.operator.policy import OperatorPolicy
 from raftchaos.operator.reconcile import FINALIZER
+from raftchaos.operator.schedules import SCHEDULE_POLL_SECONDS
 from raftchaos.operator.suite_controller import SuiteController, SuiteResource
 from raftchaos.operator.validation import analyze_suite
 from raftchaos.suites.planning.submitted_suite import resolve_submitted_suite
 from tests.support.fake_api_server import ANN, BOB, KEY, FakeApiServer, admit
+from tests.support.virtual_time import VirtualClock, run_virtually
 
 UID = "0d3b0f3a-6b0e-4f5e-9f5e-3a8d3f1c2b4a"
 NAME = "shop/weekly"
@@ -462,3 +465,37 @@ async def test_a_suite_that_a_refusal_has_ended_shows_in_the_metrics(operator: O
     assert (await operator.reconcile()).status.phase == "Refused"
     assert not operator.peers.saved
     assert b"raftchaos_operator_refused_suites 1.0" in metrics.render()
+
+
+def test_a_change_reconciles_only_its_resource_and_postpones_no_poll() -> None:
+    def resource(uid: str, version: int) -> SuiteResource:
+        return SuiteResource({"metadata": {"uid": uid, "generation": 1, "resourceVersion": version}})
+
+    passes: list[list[str]] = []
+
+    class RecordingController(SuiteController):
+        async def reconcile(self, *resources: SuiteResource) -> None:
+            passes.append([each.uid for each in resources])
+
+    async def main() -> None:
+        informer: Any = SimpleNamespace(changed=asyncio.Event(), resources=[resource("a", 1), resource("b", 1)])
+        server = FakeApiServer()
+        controller = RecordingController(
+            server,
+            cast(Client, FakePeers()),
+            VirtualClock(),
+            informer,
+            OperatorMetrics(),
+            is_leader=lambda: True,
+            policy=POLICY,
+            authorizer=ExperimentAuthorizer(server, ()),
+        )
+        running = asyncio.create_task(controller.run())
+        await asyncio.sleep(0.6 * SCHEDULE_POLL_SECONDS)
+        informer.resources[1] = resource("b", 2)
+        informer.changed.set()
+        await asyncio.sleep(0.6 * SCHEDULE_POLL_SECONDS)
+        running.cancel()
+
+    run_virtually(main)
+    assert passes == [["a", "b"], ["b"], ["a", "b"]]
