@@ -27,9 +27,10 @@ async def finished_report(context: Context, summary: FinishedTask) -> TaskReport
     report = await services.reports.collect(summary, services.state, services.applied_index, context.now_ms())
     loop = asyncio.get_running_loop()
     deadline = loop.time() + JUDGMENT_WAIT_SECONDS
-    while summary.id in unjudged_tasks(services.state) and loop.time() < deadline:  # noqa: ASYNC110 - bounded
-        await asyncio.sleep(CATCH_UP_POLL_SECONDS)
     judged = cell_of_task(services.state, summary.id)
+    while judged is None and summary.id in unjudged_tasks(services.state) and loop.time() < deadline:
+        await asyncio.sleep(CATCH_UP_POLL_SECONDS)
+        judged = cell_of_task(services.state, summary.id)
     if judged is None and (position := _position(context, report)):
         judged = judge_cell(position, summary, report)
     return report if judged is None else replace(report, cell=worded_cell(judged))

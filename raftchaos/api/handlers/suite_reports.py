@@ -14,13 +14,13 @@ from raftchaos.api.handlers.suites import find_matrix_view, find_run_view
 from raftchaos.client.messages.suites import SuiteRunView
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.task_summary import decode_summary
+from raftchaos.cluster.state_machine.unconfirmed_faults import unconfirmed_faults
 from raftchaos.common.errors import NotFound, RaftchaosError, UsageError
 from raftchaos.common.http_server.fair_queue import WORKER_THREAD_BUDGET
 from raftchaos.common.identity.callers import caller_queue_class
 from raftchaos.common.schema.suite_names import suite_stem
 from raftchaos.reports.formats import FORMATS
 from raftchaos.suites.report.formats import render_suite_run
-from raftchaos.verdicts.assembly.task_views import find_task
 from raftchaos.verdicts.results.report import TaskReport
 
 DETAILS_SECONDS: Final = 15.0
@@ -91,5 +91,4 @@ async def _collect_reports(context: Context, state: ClusterState, view: SuiteRun
 async def _collect_report(context: Context, state: ClusterState, task: str) -> TaskReport:
     summary = decode_summary(state.finished_tasks[task])
     collected = await finished_report(context, summary)
-    view = await compute_view(find_task, state, task, context.now_ms())
-    return replace(collected, task=replace(collected.task, unconfirmed_faults=view.unconfirmed_faults))
+    return replace(collected, task=replace(collected.task, unconfirmed_faults=unconfirmed_faults(state, task=task)))
