@@ -1,7 +1,6 @@
 """Handlers for suites and their runs."""
 
 import secrets
-from typing import Final, NamedTuple
 
 from aiohttp import web
 from msgspec.structs import replace
@@ -18,6 +17,7 @@ from raftchaos.api.handlers.suite_plans import (
     validate_suite,
 )
 from raftchaos.api.requests import parse_body, validate_task_id
+from raftchaos.api.view_cache import cached_view
 from raftchaos.client.messages.cluster import RemovalResponse
 from raftchaos.client.messages.schedules import FiringView
 from raftchaos.client.messages.suites import (
@@ -51,20 +51,6 @@ from raftchaos.suites.report.run_view import matrix_view, run_rows, run_view
 from raftchaos.suites.runs.entries import cells_of_suite
 from raftchaos.suites.runs.standing import latest_run, standing_counts, standing_matrix
 from raftchaos.suites.runs.start import find_resumed_run
-
-_LISTING_MAX_AGE_MS: Final = 60_000
-"""Only the age of a result, which is limited in days, can change a listing while the state stays the same."""
-
-
-class _Listing(NamedTuple):
-    """The list of suites in one state. Consoles poll it, and counting ten full matrices takes half a second."""
-
-    state: ClusterState
-    computed_ms: int
-    suites: Suites
-
-
-_latest_listing: _Listing | None = None
 
 
 async def suites(context: Context, request: web.Request) -> web.StreamResponse:
@@ -185,6 +171,7 @@ async def cancel_run(context: Context, request: web.Request) -> web.StreamRespon
     return await _run_response(context, run_id)
 
 
+@cached_view
 def find_run_view(state: ClusterState, run_id: str, now_ms: int) -> SuiteRunView:
     """Return the view of a suite run, or raise `NotFound`."""
     stored_run = state.find_suite_run(run_id)
@@ -194,6 +181,7 @@ def find_run_view(state: ClusterState, run_id: str, now_ms: int) -> SuiteRunView
     return replace(run_view(state, stored_run, now_ms), is_resumable=_is_resumable(state, stored_run, now_ms))
 
 
+@cached_view
 def find_matrix_view(state: ClusterState, name: str, now_ms: int) -> SuiteRunView | None:
     """Return the standing matrix of a suite, or None if it is saved and has not run. Raises `NotFound` otherwise."""
     view = matrix_view(state, name, now_ms)
@@ -202,6 +190,7 @@ def find_matrix_view(state: ClusterState, name: str, now_ms: int) -> SuiteRunVie
     return view
 
 
+@cached_view
 def _matrix_before_first_run(state: ClusterState, name: str, now_ms: int) -> SuiteRunView | None:
     standing = standing_matrix(state, name, now_ms)
     return None if standing is None else replace(run_view(state, standing.run, now_ms), progress=None)
@@ -287,22 +276,23 @@ def _document_view(saved: SavedSuite, shown: ResolvedSuite) -> SuiteDocument:
     return SuiteDocument(document=suite_document(replace(saved, suite=shown)), digest=saved.digest)
 
 
+@cached_view
 def _suites_view(state: ClusterState, now_ms: int) -> Suites:
-    global _latest_listing
-    listing = _latest_listing
-    if listing is None or listing.state is not state or abs(now_ms - listing.computed_ms) > _LISTING_MAX_AGE_MS:
-        runs = (*state.finished_suite_runs.values(), *state.suite_runs.values())
-        names = sorted({*state.suites, *(run.name for run in runs)})
-        matrices = {name: found for name in names if (found := standing_matrix(state, name, now_ms))}
-        views = tuple(_suite_view(state, name, now_ms, matrices[name].counts) for name in sorted(state.suites))
-        # Several suites can have the same cell.
-        cells = {(cell.position, cell.task): cell for found in matrices.values() for cell in found.cells}
-        listing = _Listing(state, now_ms, Suites(suites=views, links=tuple(link_results(list(cells.values())))))
-        _latest_listing = listing
-    return listing.suites
+    runs = (*state.finished_suite_runs.values(), *state.suite_runs.values())
+    names = sorted({*state.suites, *(run.name for run in runs)})
+    matrices = {name: found for name in names if (found := standing_matrix(state, name, now_ms))}
+    views = tuple(_view_with_counts(state, name, matrices[name].counts) for name in sorted(state.suites))
+    # Several suites can have the same cell.
+    cells = {(cell.position, cell.task): cell for found in matrices.values() for cell in found.cells}
+    return Suites(suites=views, links=tuple(link_results(list(cells.values()))))
 
 
-def _suite_view(state: ClusterState, name: str, now_ms: int, counts: SuiteCounts | None = None) -> SuiteView:
+@cached_view
+def _suite_view(state: ClusterState, name: str, now_ms: int) -> SuiteView:
+    return _view_with_counts(state, name, standing_counts(state, name, now_ms) or SuiteCounts())
+
+
+def _view_with_counts(state: ClusterState, name: str, counts: SuiteCounts) -> SuiteView:
     saved = find_suite(state, name)
     cells = cells_of_suite(state, saved.suite).values()
     links = dict.fromkeys((cell.definition.service, cell.definition.dependency) for cell in cells if cell.definition)
@@ -313,7 +303,7 @@ def _suite_view(state: ClusterState, name: str, now_ms: int, counts: SuiteCounts
         cell_count=len(cells),
         services=tuple(sorted({service for service, _ in links})),
         links=tuple(SystemPart(service, dependency) for service, dependency in links),
-        counts=counts or standing_counts(state, name, now_ms) or SuiteCounts(),
+        counts=counts,
         schedule=None if saved.schedule is None else _schedule_view(state, saved.schedule),
         window_seconds=saved.suite.window_seconds,
         may_restart_services=saved.suite.may_restart_services,
