@@ -31,6 +31,9 @@ _TESTS: Final = (
     "tests/unit/cluster/state",
     "tests/unit/cluster/state_machine",
     "tests/unit/leader",
+    "tests/unit/suites/judging",
+    "tests/unit/suites/runs",
+    "tests/unit/suites/test_problems.py",
     "tests/unit/verdicts/assembly",
     "tests/unit/verdicts/evaluation",
 )
