@@ -35,7 +35,9 @@ _PATHS: Final = (
     "suites/whole-system",
     "suites/with-secret",
 )
-_UNSTORED_FIELDS: Final = frozenset({"index", "stale", "staleReason", "remainingSeconds", "summary"})
+_UNSTORED_FIELDS: Final = frozenset(
+    {"index", "stale", "staleReason", "remainingSeconds", "ageMs", "isOutdated", "isResumable", "summary"}
+)
 """The fields of responses that depend on the moment, and the summary, which a later release may word differently."""
 
 
@@ -152,9 +154,10 @@ def _send(peer: PeerProcess, path: str, document: dict[str, Any], **fields: Any)
 
 
 def _stored_part(value: Any) -> Any:
-    """Return a response without `_UNSTORED_FIELDS`, at any depth."""
+    """Return a response without `_UNSTORED_FIELDS`, at any depth. Counts change with age, except a finished run's."""
     if isinstance(value, dict):
-        return {key: _stored_part(item) for key, item in value.items() if key not in _UNSTORED_FIELDS}
+        omitted = _UNSTORED_FIELDS if value.get("endedMs") else {*_UNSTORED_FIELDS, "counts"}
+        return {key: _stored_part(item) for key, item in value.items() if key not in omitted}
     if isinstance(value, list):
         return list(map(_stored_part, value))
     return value
