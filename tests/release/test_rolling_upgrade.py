@@ -14,8 +14,8 @@ from raftchaos.common.subprocesses.ports import free_port
 from tests.support.processes.cluster_driver import Cluster, wait_until
 from tests.support.processes.http_traffic import Upstream, probe
 from tests.support.processes.installed_peer import InstalledPeer
-from tests.support.processes.release_wheels import run
 from tests.support.processes.kept_alive import KeptAliveHttp, KeptAliveRedis, Outcome, SteadyTraffic, relaying_process
+from tests.support.processes.release_wheels import run
 from tests.support.services import real_servers
 
 DIST: Final = Path(__file__).parents[2] / "dist"
