@@ -5,7 +5,7 @@ Consoles and the operator poll them, and counting ten full matrices takes half a
 
 from collections.abc import Callable, Hashable
 from functools import wraps
-from typing import Any, Final, NamedTuple
+from typing import Any, Final, NamedTuple, cast
 
 from raftchaos.cluster.state.cluster_state import ClusterState
 from raftchaos.cluster.state.suite_runs import MAX_SUITES
@@ -26,9 +26,7 @@ class _Views(NamedTuple):
 _latest: _Views | None = None
 
 
-def cached_view[*Names, View](
-    view: Callable[[ClusterState, *Names, int], View],
-) -> Callable[[ClusterState, *Names, int], View]:
+def cached_view[View: Callable[..., Any]](view: View) -> View:
     """Memoize a function of the state, of some names, and of the time in milliseconds. Threads may share it."""
 
     @wraps(view)
@@ -40,7 +38,7 @@ def cached_view[*Names, View](
             views[call] = view(state, *arguments)
         return views[call]
 
-    return memoized
+    return cast(View, memoized)
 
 
 def _views_of(state: ClusterState, now_ms: int) -> dict[Hashable, Any]:
