@@ -24,7 +24,7 @@ from tests.support.fakes.fake_peer import TERM, ServedPeers
 from tests.support.planned_suites import SHOP_LINKS, show_system, suite_file
 
 SHOP = {"shop": {"dependencies": ["db", "cache"]}}
-NETWORK_FAULTS = ["network_delay", "packet_reject", "partition"]
+NETWORK_FAULTS = ["frozen_server", "network_delay", "packet_reject", "partition"]
 
 
 def write_suite(folder: Path, name: str = "staging", **spec: Any) -> str:
@@ -55,7 +55,7 @@ async def test_saving_says_what_gets_faults_and_what_is_missing(ask: AsyncCliRun
     for words in (
         "slow, short outage, long outage, failover",
         "A full pass over 8 cells",
-        "So it takes about 3 runs",
+        "So it takes about 4 runs",
         "Untested: billing, nginx, shop → billing.",
         "`never` has biling (did you mean billing?)",
         "Next: ",
