@@ -26,6 +26,8 @@ class FrozenServerParameters(NetworkParameters):
             return FieldConflict("dependency, externalHost or ports, to name the server that seems frozen")
         if self.protocol not in (None, "tcp"):
             return FieldConflict("no other protocol than tcp, because the fault selects TCP connections")
+        if self.reset_open_connections and self.interface:
+            return FieldConflict("resetOpenConnections without interface, because a socket does not show its interface")
         return super().validate()
 
 

@@ -57,6 +57,7 @@ def problems_of(fault: str, parameters: dict[str, Any]) -> list[tuple[str, str]]
         ("packet_loss", {"percent": 0}, "percent", "0"),
         ("dead_connections", {"hosts": "10.0.0.1"}, "", "dependency, externalHost or ports"),
         ("dead_connections", {"ports": 53, "protocol": "udp"}, "", "selects TCP connections"),
+        ("frozen_server", {"ports": 5432, "interface": "eth0", "resetOpenConnections": True}, "", "without interface"),
         ("packet_reject", {"rejectWith": "tcpReset", "protocol": "udp"}, "", "an ICMP message"),
         ("network_bandwidth", {"kilobytesPerSecond": -1}, "kilobytesPerSecond", "1"),
         ("network_delay", {"delayMs": -5}, "delayMs", "0"),
